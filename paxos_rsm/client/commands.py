@@ -82,13 +82,20 @@ def range_bounds(
 
 
 def kv_command(kind: Kind, **fields: Any) -> bytes:
-    """Encodes a command with these fields. ``put_command`` in wire.py is faster for most puts."""
+    """Encodes a command with these fields."""
     command: dict[str, Any] = {kind: fields}
     try:
         return pb.KvCommand(**command).SerializeToString()
     except (TypeError, ValueError) as error:
         arguments = [f"{name}={value!r}" for name, value in fields.items() if not isinstance(value, bytes)]
         raise InvalidArgument(f"{', '.join(arguments)}: {error}") from None
+
+
+def put_command(key: bytes, value: bytes) -> bytes:
+    command = pb.KvCommand()
+    put = command.put  # a constructor would copy the request
+    put.key, put.value = key, value
+    return command.SerializeToString()
 
 
 def put_request(
@@ -121,12 +128,14 @@ def _optional_number(name: str, value: int | None) -> int:
 
 
 def get_query(key: bytes, revision: int, serializable: bool) -> bytes:
-    request = pb.RangeRequest(key=key)
+    command = pb.KvCommand()
+    request = command.range
+    request.key = key
     if revision != 0:
         request.revision = _optional_number("revision", revision)
     if serializable:
         request.serializable = checked_flag("serializable", serializable)
-    return pb.KvCommand(range=request).SerializeToString()
+    return command.SerializeToString()
 
 
 def range_request(

@@ -13,12 +13,9 @@ _SHORT = [bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in
 
 
 def varint(number: int) -> bytes:
-    """Encodes a number with seven bits in each byte, the lowest first. A negative number takes 64 bits."""
-    if 0 <= number < SHORT_END:
+    """Encodes a tag or a length with seven bits in each byte, the lowest first."""
+    if number < SHORT_END:
         return _SHORT[number]
-    if 1 << 14 <= number < 1 << 21:  # most revisions
-        return bytes((number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14))
-    number &= (1 << 64) - 1
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -27,9 +24,9 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
-def tag(field: int, *, is_number: bool = False) -> bytes:
-    """Returns the tag of a field with a length, or of one with a varint."""
-    return varint(field << 3 | (0 if is_number else 2))
+def tag(field: int) -> bytes:
+    """Returns the tag of a field with a length."""
+    return varint(field << 3 | 2)
 
 
 def length_prefix(field: int, length: int) -> bytes:

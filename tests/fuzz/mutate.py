@@ -143,7 +143,7 @@ def _joined(field):
     tag = varint(field.number << 3 | field.wire_type)
     value = field.value
     if isinstance(value, int):
-        return tag + varint(value)
+        return tag + varint(value % 2**64)
     return tag + (varint(len(value)) if field.wire_type == BYTES else b"") + value
 
 

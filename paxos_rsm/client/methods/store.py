@@ -19,6 +19,7 @@ from paxos_rsm.client.commands import (
     kv_command,
     lease_id,
     open_result,
+    put_command,
     put_of,
     put_request,
     range_bounds,
@@ -28,7 +29,6 @@ from paxos_rsm.client.commands import (
     to_bytes,
 )
 from paxos_rsm.client.methods.base import ClientBase
-from paxos_rsm.client.transport.wire import put_command
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag, checked_number

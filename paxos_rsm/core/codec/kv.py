@@ -30,7 +30,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
-from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, tag, varint
+from paxos_rsm.util.varint import length_prefix, tag
 
 Request: TypeAlias = Message
 """One of etcd's requests."""
@@ -50,8 +50,6 @@ Response: TypeAlias = (
 RANGE_TAG, RANGE_KEY_TAG = tag(pb.KvCommand.RANGE_FIELD_NUMBER) + tag(pb.RangeRequest.KEY_FIELD_NUMBER)
 PUT_TAG, KEY_TAG = tag(pb.KvCommand.PUT_FIELD_NUMBER) + tag(pb.PutRequest.KEY_FIELD_NUMBER)
 (VALUE_TAG,) = tag(pb.PutRequest.VALUE_FIELD_NUMBER)
-REVISION_TAG = tag(pb.ResponseHeader.REVISION_FIELD_NUMBER, is_number=True)
-HEADER_FIELD = pb.PutResponse.HEADER_FIELD_NUMBER  # the same in all responses
 
 SHARED_VALUE_BYTES = 16 * 1024
 """A larger value is not copied into a large response. The store's own bytes are one of its parts."""
@@ -233,9 +231,7 @@ _FROM_PB: dict[type, Callable[[Any], Command]] = {
 }
 
 # By the descriptors of requests.
-_COMMAND_FIELDS: dict[Any, int] = {
-    field.message_type: field.number for field in pb.KvCommand.DESCRIPTOR.fields
-}
+_COMMAND_FIELDS: dict[Any, str] = {field.message_type: field.name for field in pb.KvCommand.DESCRIPTOR.fields}
 _OPERATION_FIELDS: dict[Any, str] = {
     field.message_type: field.name for field in pb.RequestOp.DESCRIPTOR.fields
 }
@@ -243,8 +239,8 @@ _OPERATION_FIELDS: dict[Any, str] = {
 
 def command_from_request(message: Request) -> bytes:
     """Wraps one of etcd's requests in a KvCommand, for a frame."""
-    # Without a KvCommand object, into which the request would be copied.
-    return length_delimited(_COMMAND_FIELDS[message.DESCRIPTOR], message.SerializeToString())
+    request: dict[str, Any] = {_COMMAND_FIELDS[message.DESCRIPTOR]: message}
+    return pb.KvCommand(**request).SerializeToString()
 
 
 def encode_command(command: Command) -> bytes:
@@ -408,9 +404,9 @@ def _encode_operation(result: Large) -> Iterator[bytes]:
         is_txn = isinstance(result, LargeTxn | KvTxnResult)
         header = _EMPTY_HEADER if is_txn else _header(result.revision)
         return _as_field(_RESPONSES, b"", _as_field(_field_of(result), header, encode_large(result)))
-    operation = pb.ResponseOp()
-    _fill_operation(operation, result)  # type: ignore[arg-type]
-    return iter([length_delimited(_RESPONSES, operation.SerializeToString())])
+    txn = pb.TxnResponse()
+    _fill_operation(txn.responses.add(), result)  # type: ignore[arg-type]
+    return iter([txn.SerializeToString()])
 
 
 def _as_field(field: int, first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
@@ -448,14 +444,6 @@ _HOLDERS: dict[int, tuple[type[Any], str]] = {
 _EMPTY_HEADER = pb.TxnResponse(header=pb.ResponseHeader()).SerializeToString()
 """Header of a nested transaction's response."""
 
-_PUT_RESULTS = [
-    length_prefix(pb.KvResult.PUT_FIELD_NUMBER, size + 3)
-    + length_prefix(HEADER_FIELD, size + 1)
-    + REVISION_TAG
-    for size in range(VARINT_BYTES_MAX + 1)
-]
-"""Bytes before the revision in the KvResult of a put, by the length of the revision."""
-
 
 def _header(revision: int) -> bytes:
     """Encodes the header field of any response, with only the revision."""
@@ -463,13 +451,13 @@ def _header(revision: int) -> bytes:
 
 
 def encode_result(result: Result) -> bytes:
-    if isinstance(result, KvPutResult) and result.prev_kv is None:
-        revision = varint(result.revision)
-        return _PUT_RESULTS[len(revision)] + revision
-    if isinstance(result, KvError):
-        return pb.KvResult(error=pb.KvError(code=result.code, message=result.message)).SerializeToString()
     message = pb.KvResult()
-    _fill(getattr(message, _RESPONSE_OF[type(result)][0]), result)
+    if isinstance(result, KvPutResult) and result.prev_kv is None:
+        message.put.header.revision = result.revision
+    elif isinstance(result, KvError):
+        message.error.code, message.error.message = result.code, result.message
+    else:
+        _fill(getattr(message, _RESPONSE_OF[type(result)][0]), result)
     return message.SerializeToString()
 
 

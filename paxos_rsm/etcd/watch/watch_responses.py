@@ -19,11 +19,10 @@ from paxos_rsm.core.codec.kv import SHARED_VALUE_BYTES, fill_kv, kv_parts
 from paxos_rsm.etcd.response_headers import Headers
 from paxos_rsm.etcd.watch.watch_hub import KeyEvent, RevisionEvents
 from paxos_rsm.machines.kv.records import VALUE, VERSION
-from paxos_rsm.util.varint import length_delimited, length_prefix, tag, varint
+from paxos_rsm.util.varint import length_prefix
 
 EVENTS_FIELD = watch_pb2.WatchResponse.EVENTS_FIELD_NUMBER
 KV_FIELD, PREV_KV_FIELD = watch_pb2.Event.KV_FIELD_NUMBER, watch_pb2.Event.PREV_KV_FIELD_NUMBER
-WATCH_ID_TAG = tag(watch_pb2.WatchResponse.WATCH_ID_FIELD_NUMBER, is_number=True)
 FRAGMENT = watch_pb2.WatchResponse(fragment=True).SerializeToString()
 
 DELETE = watch_pb2.Event.EventType.DELETE
@@ -79,8 +78,7 @@ class WatchResponses:
         return b"".join((head, more, *parts[at:end])), end
 
     def _head(self, watch_id: int, revision: int) -> bytes:
-        # A watch id of 0 is omitted, and a negative one takes 64 bits.
-        return self._headers.encode(revision) + (WATCH_ID_TAG + varint(watch_id) if watch_id else b"")
+        return self._headers.encode(revision) + watch_pb2.WatchResponse(watch_id=watch_id).SerializeToString()
 
     def without_events(self, watch_id: int, *, revision: int | None = None, **fields: Any) -> bytes:
         """Encodes a response about the watch itself. ``revision`` defaults to the store's newest."""
@@ -91,12 +89,13 @@ class WatchResponses:
 def _encode_event(event: KeyEvent, is_whole: bool) -> list[bytes]:
     """Encodes an event as one part. Unless ``is_whole``, large values stay separate parts and are not copied."""
     record, previous = event
-    message = watch_pb2.Event(type=PUT if record[VERSION] else DELETE)
+    response = watch_pb2.WatchResponse()
+    message = response.events.add(type=PUT if record[VERSION] else DELETE)
     if is_whole or len(record[VALUE]) + (len(previous[VALUE]) if previous else 0) <= SHARED_VALUE_BYTES:
         fill_kv(message.kv, record)
         if previous is not None:
             fill_kv(message.prev_kv, previous)
-        return [length_delimited(EVENTS_FIELD, message.SerializeToString())]
+        return [response.SerializeToString()]
     parts = [message.SerializeToString(), *kv_parts(KV_FIELD, record)]
     if previous is not None:
         parts += kv_parts(PREV_KV_FIELD, previous)

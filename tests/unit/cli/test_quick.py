@@ -5,6 +5,7 @@ paths.
 """
 
 import shlex
+from random import Random
 
 import pytest
 
@@ -13,6 +14,7 @@ from paxos_rsm.cli import quick
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT
 from paxos_rsm.wire import lone_call
+from tests.fuzz.values import blob, number
 from tests.unit.cli.helpers import own_environment, run
 
 FOUND = pb.RangeResponse(
@@ -50,6 +52,22 @@ def test_the_path_and_the_field_numbers_are_those_of_the_protos():
     assert quick.REQUEST_KEY == pb.RangeRequest.KEY_FIELD_NUMBER
     assert quick.ANSWER_KVS == pb.RangeResponse.KVS_FIELD_NUMBER
     assert (quick.KV_KEY, quick.KV_VALUE) == (pb.KeyValue.KEY_FIELD_NUMBER, pb.KeyValue.VALUE_FIELD_NUMBER)
+
+
+def test_keys_and_values_of_any_size_are_encoded_and_decoded_as_protobuf_does(
+    calls, capfdbinary, monkeypatch
+):
+    def call(host, port, method, request, timeout_s):
+        assert request == pb.RangeRequest(key=kv.key).SerializeToString()
+        return pb.RangeResponse(header={"revision": kv.version}, kvs=[kv], count=1).SerializeToString()
+
+    monkeypatch.setattr(lone_call, "call", call)
+    rng = Random(1)
+    for _ in range(100):
+        key, value = "k" + blob(rng).hex(), blob(rng)
+        kv = pb.KeyValue(key=key.encode(), value=value, version=number(rng), lease=number(rng, -(2**63)))
+        assert quick.answer(["get", key])
+        assert capfdbinary.readouterr().out == kv.key + b"\n" + value + b"\n"
 
 
 def test_the_version(capfd):

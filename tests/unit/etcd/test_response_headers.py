@@ -17,7 +17,7 @@ def test_a_header_has_the_newest_revision_unless_the_result_has_one():
         assert header == pb.ResponseHeader(cluster_id=0xC1, member_id=0x31, revision=filled, raft_term=7)
 
 
-def test_a_hand_encoded_header_equals_that_of_protobuf():
+def test_an_encoded_header_follows_the_revision_and_the_term():
     replica = SimpleNamespace(ballot=Ballot(7, 1))
     headers = Headers(replica, 0xC1, 0x31, lambda: 5)
     for term in (7, 0, 300):  # 0: before the first election

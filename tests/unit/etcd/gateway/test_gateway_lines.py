@@ -1,8 +1,14 @@
 """Large responses become JSON in parts."""
 
+import json
+from random import Random
+from types import SimpleNamespace
+
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.etcd.gateway import gateway_lines
 from paxos_rsm.etcd.gateway.gateway_calls import message_of, to_json
 from paxos_rsm.machines.kv.types import Put
+from tests.fuzz.values import blob, number
 from tests.stage import simulated
 from tests.unit.etcd.gateway.test_gateway_http import b64, gateway
 
@@ -35,3 +41,29 @@ async def test_a_large_event_is_one_message_of_a_websocket():
             (event,) = (await socket.receive_json())["result"]["events"]
     assert event["kv"]["value"] == event["prev_kv"]["value"] == b64(value)
     assert (event["kv"]["version"], event["prev_kv"]["version"]) == ("2", "1")
+
+
+async def test_any_response_in_any_steps_gives_the_json_of_protobuf(monkeypatch):
+    rng, unread = Random(1), bytearray()
+
+    async def read():
+        piece = bytes(unread[: rng.randint(1, 500)])
+        del unread[: len(piece)]
+        return piece or None
+
+    async def step():
+        pass
+
+    for _ in range(50):
+        monkeypatch.setattr(gateway_lines, "STEP_BYTES", rng.randint(20, 400))
+        response = pb.TxnResponse(header={"revision": number(rng)}, succeeded=rng.random() < 0.5)
+        for _ in range(rng.randrange(4)):
+            found = response.responses.add(response_range={"count": number(rng)}).response_range
+            for _ in range(rng.randrange(5)):
+                found.kvs.add(key=blob(rng), value=blob(rng), lease=number(rng, -(2**63)))
+        data = response.SerializeToString()
+        unread += len(data).to_bytes(5) + data
+        parts = gateway_lines.JsonLines(SimpleNamespace(read=read), step).parts(
+            pb.TxnResponse, is_stream=False
+        )
+        assert json.loads(b"".join([part async for part in parts])) == to_json(pb.TxnResponse, data)
