@@ -139,19 +139,24 @@ async def test_a_simulation_refuses_grpcio():
 
 
 PROGRAM = """
-import os, sys, grpc
+import gc, os, sys, grpc
 from functools import partial
 from paxos_rsm import Client, InvalidArgument
 factory = partial(grpc.aio.insecure_channel, options=[("grpc.enable_http_proxy", 0)])
 kv = Client(sys.argv[1], timeout_s=60, channel_factory=factory)
+child = None
 try:
     kv.put("k", "v")
+    gc.freeze()
     if child := os.fork():
         assert os.waitpid(child, 0)[1] == 0
     kv.put("k", "v")
 except InvalidArgument as error:
-    print(error)
+    print(error, flush=True)
+if child == 0:
+    os._exit(0)
 """
+"""The child runs none of grpcio's destructors, because a thread of the parent may have held their locks at the fork."""
 
 
 @pytest.mark.parametrize(
