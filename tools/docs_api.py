@@ -34,8 +34,8 @@ class ApiExtension(griffe.Extension):
         """Shows the methods of AsyncClient's internal base classes as its own, one subject after another."""
         client = pkg["client.async_client.AsyncClient"]
         bases, client.bases = {base.module.name: base for base in client.mro()}, []
-        for subject in ("store", "recipes", "machine", "cluster"):
-            for name, member in bases[subject].members.items():
+        for subject in ("store", "recipe", "machine", "cluster"):
+            for name, member in bases[f"{subject}_methods"].members.items():
                 client.endlineno += 1  # members are sorted by line
                 shown = copy(member)
                 shown.lineno = client.endlineno

@@ -1,6 +1,6 @@
 """The client library: AsyncClient for asyncio, and Client for threads.
 
-Read ``async_client`` and ``methods`` first. ``commands`` encodes the calls for the key-value store, and
+Read ``async_client`` and ``*_methods.py`` first. ``commands`` encodes the calls for the key-value store, and
 ``transport`` sends them and fails over. Client runs an AsyncClient on an event loop in a background thread.
 
 Every name is imported at its first use. A program that only puts and gets does not load locks, watches or members.

@@ -1,4 +1,4 @@
-"""AsyncClient, the client for asyncio. It inherits most of its methods from ``methods/``.
+"""AsyncClient, the client for asyncio. It inherits most of its methods from ``*_methods.py``.
 
 Calls that are made in the same iteration of the event loop share a message. They take effect in the order in which they
 were made.
@@ -15,11 +15,11 @@ from collections.abc import Sequence
 from copy import copy
 from typing import TYPE_CHECKING, NoReturn, Self
 
+from paxos_rsm.client.cluster_methods import ClusterMethods
 from paxos_rsm.client.core import ClientCore
-from paxos_rsm.client.methods.cluster import ClusterMethods
-from paxos_rsm.client.methods.machine import MachineMethods
-from paxos_rsm.client.methods.recipes import RecipeMethods
+from paxos_rsm.client.machine_methods import MachineMethods
 from paxos_rsm.client.namespace import ROOT
+from paxos_rsm.client.recipe_methods import RecipeMethods
 from paxos_rsm.client.transport.credentials import credentials_from
 from paxos_rsm.client.transport.endpoints import ChannelFactory, parse_endpoints
 from paxos_rsm.client.transport.session import SessionStream

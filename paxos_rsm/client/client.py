@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 from paxos_rsm import client as exports
 from paxos_rsm.client.async_client import AsyncClient
 from paxos_rsm.client.background import Background, blocking, described_by, wrapping
-from paxos_rsm.client.methods.recipes import PartitionT
 from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.recipe_methods import PartitionT
 from paxos_rsm.client.transport.endpoints import ChannelFactory
 from paxos_rsm.client.types import StrOrBytes
 

@@ -21,7 +21,8 @@ from typing import cast
 from paxos_rsm.client.background import Background, Wrapper, blocking, described_by
 from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import back_off
-from paxos_rsm.client.recipe_client import ClientApi, RecipeClient
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.client.types import KeyValue, RangeResult, StrOrBytes
 from paxos_rsm.errors import (
@@ -48,7 +49,7 @@ BRIEF_S = 1.0
 class AsyncBarrier:
     """A distributed barrier; see :meth:`AsyncClient.barrier`. Each call of :meth:`wait` is one party."""
 
-    def __init__(self, client: ClientApi, name: StrOrBytes, parties: int, ttl_s: int) -> None:
+    def __init__(self, client: StoreMethods, name: StrOrBytes, parties: int, ttl_s: int) -> None:
         self._name = to_bytes(name, "a name")
         if not self._name:
             raise InvalidArgument("a barrier has a name; this one is empty")

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.intervals import ScheduledRun, Timetable, clock_ms, log
-from paxos_rsm.client.recipe_client import ClientApi
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Op
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
@@ -30,7 +30,7 @@ HINT = "Give five fields without the command, or six with the seconds first"
 class CronTimetable(Timetable):
     def __init__(
         self,
-        client: ClientApi,
+        client: StoreMethods,
         name: StrOrBytes,
         expression: str,
         tz: object,

@@ -20,7 +20,8 @@ from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import Follower
 from paxos_rsm.client.coordination.runner import Retries
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.recipe_client import ClientApi, RecipeClient
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Op
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
@@ -51,7 +52,7 @@ class AsyncGroup:
     """A group of processes; see :meth:`AsyncClient.group`."""
 
     def __init__(
-        self, client: ClientApi, name: StrOrBytes, member: str | None, value: StrOrBytes, ttl_s: int
+        self, client: StoreMethods, name: StrOrBytes, member: str | None, value: StrOrBytes, ttl_s: int
     ) -> None:
         self._name = to_bytes(name, "a name")
         if not self._name:

@@ -23,7 +23,8 @@ from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.locks import AsyncLock
 from paxos_rsm.client.coordination.runner import Runner
-from paxos_rsm.client.recipe_client import ClientApi, RecipeClient
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Compare, Op, TxnResult
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
@@ -68,7 +69,9 @@ class Timetable:
     started_at: float | None = None
     """The loop's time at which a crontab line was started. That moment decides its interval, however long it waits."""
 
-    def __init__(self, client: ClientApi, name: StrOrBytes, interval_s: float, repeat: bool = True) -> None:
+    def __init__(
+        self, client: StoreMethods, name: StrOrBytes, interval_s: float, repeat: bool = True
+    ) -> None:
         if not is_seconds(interval_s) or not 0.001 <= interval_s < 1e12:
             raise InvalidArgument(f"interval_s={interval_s!r} is not a time of at least 0.001 seconds")
         self._client, self._key = RecipeClient(client), to_bytes(name, "a name") + b"/last"

@@ -22,7 +22,8 @@ from paxos_rsm.client.coordination.hold import AsyncHold, HoldDriver
 from paxos_rsm.client.coordination.hold_request import HoldRequest, owner_value
 from paxos_rsm.client.coordination.owners import this_caller
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.recipe_client import ClientApi, RecipeClient
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
 from paxos_rsm.locking.kept_alive import TRANSIENT
@@ -94,7 +95,7 @@ class Runner:
 
     def __init__(
         self,
-        client: ClientApi,
+        client: StoreMethods,
         name: StrOrBytes,
         work: Callable[..., Any],
         parameters: tuple[str, ...],

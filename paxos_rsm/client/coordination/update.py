@@ -12,7 +12,7 @@ from typing import Any
 
 from paxos_rsm.client.background import Background
 from paxos_rsm.client.commands import to_bytes
-from paxos_rsm.client.recipe_client import ClientApi
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
@@ -25,7 +25,7 @@ class Update:
     """One call of ``update``. ``change`` runs in the caller's task or thread, so it may use the client."""
 
     def __init__(
-        self, client: ClientApi, key: StrOrBytes, change: Callable[[Any], Any], timeout_s: float | None
+        self, client: StoreMethods, key: StrOrBytes, change: Callable[[Any], Any], timeout_s: float | None
     ) -> None:
         self._key = to_bytes(key)
         if not callable(change):

@@ -20,7 +20,8 @@ from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.follower import Follower
 from paxos_rsm.client.coordination.json_values import JsonCodec, is_immutable
-from paxos_rsm.client.recipe_client import ClientApi, RecipeClient
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.store_methods import StoreMethods
 from paxos_rsm.client.txn import Op
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
@@ -214,7 +215,7 @@ class AsyncLiveView(_LiveMapping[T]):
     values.
     """
 
-    def __init__(self, client: ClientApi, prefix: StrOrBytes, kind: Any) -> None:
+    def __init__(self, client: StoreMethods, prefix: StrOrBytes, kind: Any) -> None:
         self._client = RecipeClient(client)
         self._prefix = to_bytes(prefix, "a prefix")
         self._codec = None if kind is bytes else JsonCodec(kind)

@@ -7,8 +7,8 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 
+from paxos_rsm.client.base import ClientBase
 from paxos_rsm.client.core import ClientCore
-from paxos_rsm.client.methods.base import ClientBase
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag, is_seconds
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.client.methods.base import ClientBase
+from paxos_rsm.client.base import ClientBase
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag
 

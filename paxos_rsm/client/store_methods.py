@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, overload
 
 from paxos_rsm._proto import kv_pb2
+from paxos_rsm.client.base import ClientBase
 from paxos_rsm.client.commands import (
     ALL_KEYS,
     Kind,
@@ -28,7 +29,6 @@ from paxos_rsm.client.commands import (
     range_result,
     to_bytes,
 )
-from paxos_rsm.client.methods.base import ClientBase
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag, checked_number

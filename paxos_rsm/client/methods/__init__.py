@@ -1,1 +1,0 @@
-"""The public methods of AsyncClient, in one base class for each subject."""
