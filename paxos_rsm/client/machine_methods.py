@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar
 
 from paxos_rsm.client.base import ClientBase
-from paxos_rsm.client.core import ClientCore
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag, is_seconds
 
@@ -75,20 +74,14 @@ class MachineMethods(ClientBase):
                 "them, or objects=False to share them",
                 name,
             )
-        calls = _ObjectCalls(self, self._core, self._query, self._timeout)
-        return AsyncObject(calls, cls, name, serializable, timeout_s, namespace.of_objects)
+        return AsyncObject(_ObjectCalls(self), cls, name, serializable, timeout_s, namespace.of_objects)
 
 
 class _ObjectCalls:
     """The client's interface for an AsyncObject. It returns futures, which saves a coroutine for each command."""
 
-    def __init__(
-        self,
-        client: MachineMethods,
-        core: ClientCore,
-        query: Callable[..., Awaitable[Answer]],
-        timeout: Callable[..., float],
-    ) -> None:
+    def __init__(self, client: MachineMethods) -> None:
+        core, query, timeout = client._core, client._query, client._timeout  # noqa: SLF001
         self.query, self.clean_up, self.leases = client.query, core.clean_up, core.object_leases
         self._query, self._submit, self._timeout = query, core.session.submit, timeout
         self.restores = lambda: core.session.cluster.replacements

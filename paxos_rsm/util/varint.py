@@ -6,16 +6,9 @@ if TYPE_CHECKING:  # importing typing would take longer than a lone call
 
 VARINT_BYTES_MAX = 10
 
-SHORT_END = 0x800
-
-_SHORT = [bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(SHORT_END)]
-"""Encoded lengths and small numbers."""
-
 
 def varint(number: int) -> bytes:
     """Encodes a tag or a length with seven bits in each byte, the lowest first."""
-    if number < SHORT_END:
-        return _SHORT[number]
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -30,8 +23,8 @@ def tag(field: int) -> bytes:
 
 
 def length_prefix(field: int, length: int) -> bytes:
-    """Returns tag and length of a field with ``length`` bytes. Field numbers are below 256."""
-    return _SHORT[field << 3 | 2] + (_SHORT[length] if length < SHORT_END else varint(length))
+    """Returns tag and length of a field with ``length`` bytes."""
+    return tag(field) + varint(length)
 
 
 def length_delimited(field: int, data: bytes) -> bytes:

@@ -297,12 +297,11 @@ class _Converter:
         message: m.Message = self.kind(*[read(owner, name) for name, read in self._readers])
         return message
 
-    def encode(self, message: m.Message) -> bytes:
-        out = pb.PeerMessage()
+    def fill(self, out: pb.PeerMessage, message: m.Message) -> pb.PeerMessage:
         owner = getattr(out, self.name)
         for attribute, name, write in self._writers:
             write(owner, name, getattr(message, attribute))
-        return out.SerializeToString()
+        return out
 
 
 _CONVERTERS = (
@@ -354,12 +353,16 @@ _CONVERTERS = (
 
 
 _DECODERS = {each.name: each.decode for each in _CONVERTERS}
-_ENCODERS: dict[type[m.Message], Callable[[Any], bytes]] = {each.kind: each.encode for each in _CONVERTERS}
+_ENCODERS = {each.kind: each.fill for each in _CONVERTERS}
+
+
+def fill_message(out: pb.PeerMessage, message: m.Message) -> pb.PeerMessage:
+    """Fills and returns an empty ``PeerMessage``. Raises ValueError if a number does not fit 64 bits."""
+    return _ENCODERS[type(message)](out, message)
 
 
 def encode_message(message: m.Message) -> bytes:
-    """Serializes a ``PeerMessage``. Raises ValueError if a number does not fit 64 bits."""
-    return _ENCODERS[type(message)](message)
+    return fill_message(pb.PeerMessage(), message).SerializeToString()
 
 
 def message_from_pb(message: pb.PeerMessage) -> m.Message:

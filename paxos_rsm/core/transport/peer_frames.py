@@ -10,7 +10,7 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.messages import (
     MalformedMessage,
     decode_message,
-    encode_message,
+    fill_message,
     message_from_pb,
     parse,
 )
@@ -25,7 +25,6 @@ from paxos_rsm.core.transport.handshake import (
     refusal_to_pb,
 )
 from paxos_rsm.util.structs import mutable
-from paxos_rsm.util.varint import length_prefix
 
 
 class Lane(IntEnum):
@@ -60,10 +59,10 @@ class Packed:
 
 
 def pack(message: Message) -> Packed:
-    body = encode_message(message)
-    prefix = length_prefix(pb.PeerFrame.MESSAGES_FIELD_NUMBER, len(body))
-    kind = type(message)
-    return Packed(prefix + body, len(prefix), LANES.get(kind, Lane.URGENT), kind in _CATCH_UP)
+    frame, kind = pb.PeerFrame(), type(message)
+    body_bytes = fill_message(frame.messages.add(), message).ByteSize()
+    data = frame.SerializeToString()
+    return Packed(data, len(data) - body_bytes, LANES.get(kind, Lane.URGENT), kind in _CATCH_UP)
 
 
 class Cutter:
