@@ -32,7 +32,8 @@ def this_process() -> int:
     Store the number when you start something, such as a task. If a later call returns another number, the process has
     forked, and the task runs only in the parent. The child can then start it again.
     """
-    reset_if_forked()
+    if os.getpid() != _pid:  # saves a call for every command
+        reset_if_forked()
     return _forks
 
 
