@@ -39,9 +39,9 @@ async def leading(stage, monkeypatch):
 
 
 @pytest.fixture
-def logged(stage):
-    """A server that renews leases by commands in the log."""
-    stage.loop.replica.timer_requests.are_known = lambda: False  # as with a member of an earlier version
+def logged(stage, monkeypatch):
+    """A server that renews leases by commands in the log, as with a member of an earlier version."""
+    monkeypatch.setattr(type(stage.loop.replica.timer_requests), "are_known", lambda _: False)
     return stage
 
 
