@@ -91,13 +91,6 @@ def kv_command(kind: Kind, **fields: Any) -> bytes:
         raise InvalidArgument(f"{', '.join(arguments)}: {error}") from None
 
 
-def put_command(key: bytes, value: bytes) -> bytes:
-    command = pb.KvCommand()
-    put = command.put  # a constructor would copy the request
-    put.key, put.value = key, value
-    return command.SerializeToString()
-
-
 def put_request(
     key: bytes,
     value: StrOrBytes,

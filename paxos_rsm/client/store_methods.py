@@ -20,7 +20,6 @@ from paxos_rsm.client.commands import (
     kv_command,
     lease_id,
     open_result,
-    put_command,
     put_of,
     put_request,
     range_bounds,
@@ -29,6 +28,7 @@ from paxos_rsm.client.commands import (
     range_result,
     to_bytes,
 )
+from paxos_rsm.client.transport.wire import put_command
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag, checked_number

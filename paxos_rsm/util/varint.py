@@ -6,9 +6,19 @@ if TYPE_CHECKING:  # importing typing would take longer than a lone call
 
 VARINT_BYTES_MAX = 10
 
+SHORT_END = 0x800
+
+_SHORT = [bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(SHORT_END)]
+"""Encoded lengths and small numbers."""
+
 
 def varint(number: int) -> bytes:
-    """Encodes a tag or a length with seven bits in each byte, the lowest first."""
+    """Encodes a number with seven bits in each byte, the lowest first. A negative number takes 64 bits."""
+    if 0 <= number < SHORT_END:
+        return _SHORT[number]
+    if 1 << 14 <= number < 1 << 21:  # most revisions
+        return bytes((number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14))
+    number &= (1 << 64) - 1
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -17,14 +27,14 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
-def tag(field: int) -> bytes:
-    """Returns the tag of a field with a length."""
-    return varint(field << 3 | 2)
+def tag(field: int, *, is_number: bool = False) -> bytes:
+    """Returns the tag of a field with a length, or of one with a varint."""
+    return varint(field << 3 | (0 if is_number else 2))
 
 
 def length_prefix(field: int, length: int) -> bytes:
-    """Returns tag and length of a field with ``length`` bytes."""
-    return tag(field) + varint(length)
+    """Returns tag and length of a field with ``length`` bytes. Field numbers are below 256."""
+    return _SHORT[field << 3 | 2] + (_SHORT[length] if length < SHORT_END else varint(length))
 
 
 def length_delimited(field: int, data: bytes) -> bytes:

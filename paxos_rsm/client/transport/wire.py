@@ -4,7 +4,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm._proto.kv_pb2 import KvCommand, PutRequest
 from paxos_rsm.rpc.services import path_of
+from paxos_rsm.util.varint import tag, varint
 
 SESSION_METHOD = path_of("Session/Stream")
 
@@ -13,6 +15,17 @@ FRAME_HEAD_BYTES_MAX = 3 * 11
 
 COMMAND_OVERHEAD_BYTES = 6
 """Size of a command's tag and length in a frame, for commands below 2**35 bytes."""
+
+COMMAND_PUT = tag(KvCommand.PUT_FIELD_NUMBER)
+PUT_KEY, PUT_VALUE = tag(PutRequest.KEY_FIELD_NUMBER), tag(PutRequest.VALUE_FIELD_NUMBER)
+
+
+def put_command(key: bytes, value: bytes) -> bytes:
+    """Encodes a ``KvCommand{put}`` without a lease or flags by hand (ADR 16). commands.py encodes the others."""
+    put = PUT_KEY + varint(len(key)) + key
+    if value:
+        put += PUT_VALUE + varint(len(value)) + value
+    return COMMAND_PUT + varint(len(put)) + put
 
 
 def submit_message(

@@ -30,7 +30,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
-from paxos_rsm.util.varint import length_prefix, tag
+from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_prefix, tag, varint
 
 Request: TypeAlias = Message
 """One of etcd's requests."""
@@ -444,6 +444,14 @@ _HOLDERS: dict[int, tuple[type[Any], str]] = {
 _EMPTY_HEADER = pb.TxnResponse(header=pb.ResponseHeader()).SerializeToString()
 """Header of a nested transaction's response."""
 
+_PUT_RESULTS = [
+    length_prefix(pb.KvResult.PUT_FIELD_NUMBER, size + 3)
+    + length_prefix(pb.PutResponse.HEADER_FIELD_NUMBER, size + 1)
+    + tag(pb.ResponseHeader.REVISION_FIELD_NUMBER, is_number=True)
+    for size in range(VARINT_BYTES_MAX + 1)
+]
+"""Bytes before the revision in the KvResult of a put, by the length of the revision."""
+
 
 def _header(revision: int) -> bytes:
     """Encodes the header field of any response, with only the revision."""
@@ -451,10 +459,11 @@ def _header(revision: int) -> bytes:
 
 
 def encode_result(result: Result) -> bytes:
-    message = pb.KvResult()
     if isinstance(result, KvPutResult) and result.prev_kv is None:
-        message.put.header.revision = result.revision
-    elif isinstance(result, KvError):
+        revision = varint(result.revision)
+        return _PUT_RESULTS[len(revision)] + revision
+    message = pb.KvResult()
+    if isinstance(result, KvError):
         message.error.code, message.error.message = result.code, result.message
     else:
         _fill(getattr(message, _RESPONSE_OF[type(result)][0]), result)

@@ -25,6 +25,7 @@ from paxos_rsm.core.transport.handshake import (
     refusal_to_pb,
 )
 from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.varint import field_at
 
 
 class Lane(IntEnum):
@@ -60,9 +61,10 @@ class Packed:
 
 def pack(message: Message) -> Packed:
     frame, kind = pb.PeerFrame(), type(message)
-    body_bytes = fill_message(frame.messages.add(), message).ByteSize()
+    fill_message(frame.messages.add(), message)
     data = frame.SerializeToString()
-    return Packed(data, len(data) - body_bytes, LANES.get(kind, Lane.URGENT), kind in _CATCH_UP)
+    _, body_at, _ = field_at(data, 0)  # ByteSize() would serialize the message again
+    return Packed(data, body_at, LANES.get(kind, Lane.URGENT), kind in _CATCH_UP)
 
 
 class Cutter:

@@ -8,7 +8,7 @@ from paxos_rsm.util.varint import fields, length_delimited, length_prefix, varin
 
 def test_varints_match_protobuf():
     for power in range(64):
-        for number in {2**power - 1, 2**power, 2**power + 1} - {0}:
+        for number in {2**power - 1, 2**power, 2**power + 1, -(2**power)} - {0}:
             if number < 2**63:
                 # 0x10 is the tag of field 2, ID.
                 assert b"\x10" + varint(number) == pb.LeaseGrantRequest(ID=number).SerializeToString(), number

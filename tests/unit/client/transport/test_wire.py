@@ -1,11 +1,13 @@
-"""The messages of a session."""
+"""Messages that we encode by hand have the same content as protobuf's."""
 
 from random import Random
 
+from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.wire import (
     COMMAND_OVERHEAD_BYTES,
     FRAME_HEAD_BYTES_MAX,
+    put_command,
     read_message,
     submit_message,
 )
@@ -23,6 +25,17 @@ def numbers(rng, count):
 def blobs(rng, count):
     """Draws byte strings with lengths from SIZES."""
     return [rng.randbytes(rng.choice(SIZES)) for _ in range(count)]
+
+
+def test_put_command_matches_protobuf():
+    rng = Random(1)
+    for _ in range(CASES):
+        key, value = blobs(rng, 2)
+        command = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=key, value=value))
+        encoded = put_command(key, value)
+        assert kv_pb2.KvCommand.FromString(encoded) == command
+        if key:  # we encode an empty key and protobuf omits it; both mean the same
+            assert encoded == command.SerializeToString()
 
 
 def test_submit_message_matches_protobuf_and_respects_the_size_bound():
