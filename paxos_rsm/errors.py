@@ -139,7 +139,7 @@ class Busy(DeadlineExceeded):
 
 
 class UnknownOutcome(ClientError):
-    """The command may or may not have been executed. Read the state to find out."""
+    """The command may or may not take effect. To find out, read the state after a later write of this client."""
 
 
 class SessionExpired(UnknownOutcome):

@@ -247,7 +247,7 @@ class Window:
         def unknown() -> UnknownOutcome:
             return UnknownOutcome(
                 "the deadline passed after the command was sent and before its result came: it may or may not have "
-                f"been executed, and may still be; only reading the state can tell{situation}"
+                f"been executed, and may still be until a later write of this client succeeds{situation}"
             )
 
         earliest = min(
