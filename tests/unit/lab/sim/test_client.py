@@ -48,9 +48,9 @@ class TestReads:
 
 def _read_at_once(client, server, beyond=0):
     """Grants a read at the current state, without asking the leader. ``beyond`` falsifies the reported slot."""
-    read = server.replica.read
+    read = server.replica.reads.add
     try:
-        server.replica.read = lambda done: done(server.replica.machine.applied_slot + beyond)
+        server.replica.reads.add = lambda done: done(server.replica.machine.applied_slot + beyond)
         client._read()
     finally:
-        server.replica.read = read
+        server.replica.reads.add = read
