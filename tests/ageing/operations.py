@@ -91,6 +91,8 @@ async def members(site, _):
         await asyncio.sleep(0.05)
     await when_accepted(kv.member_remove, added.id)
     cluster.remove(server.name)
+    for port in (server.client_port, server.peer_port):  # their reservations would count as the client's
+        cluster._ports._held.pop(port).close()
 
 
 async def when_accepted(change, argument):

@@ -90,7 +90,7 @@ class Site:
             "disk kB": sum(file_bytes(each.data_dir) for each in lasting) / 2000,
             "snapshot kB": max(lasting[0].data_dir.glob("snapshots/*")).stat().st_size / 1000,
             "server files": sum(map(descriptors, pids)) / 2,
-            "client files": descriptors(os.getpid()) - len(self.cluster._ports._held),
+            "client files": descriptors(os.getpid()),
             "series": sum([await self._series(each) for each in lasting]) / 2,
             "latency ms": await self._latency_ms(),
             "start CPU s": await self._start_s(),
