@@ -6,7 +6,7 @@ has left the state, or if the patch of a parent contains all of it.
 """
 
 import operator
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, TypeAlias
 
@@ -18,6 +18,7 @@ from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.locations import Locator, NodePath, assign_locations, is_dict, node_in, values_in
 from paxos_rsm.objects.state.portable import SCALARS
 from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of
+from paxos_rsm.objects.state.stack import LARGE_STACK, is_on_dedicated_stack, retry_on_overflow
 
 PatchKey: TypeAlias = int | bytes
 """The name of an attribute, an encoded key, or a position."""
@@ -85,6 +86,10 @@ class PatchWriter:
 
     def patches(self) -> list[Patch]:
         """Returns one patch for the replaced attributes, and one for each changed container, parents first."""
+        return retry_on_overflow(self._patches)  # hashing or comparing a deep key recurses
+
+    def _patches(self) -> list[Patch]:
+        self._written.clear()
         state, patches = self._state, []
         by_target: dict[int, list[Note]] = {}
         for note in self._journal.notes or ():
@@ -179,10 +184,23 @@ def _net_changes(notes: Iterable[Note]) -> list[Note]:
     return [*deleted.values(), *values.values()]
 
 
-def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Iterable[Patch]) -> None:
+def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Sequence[Patch]) -> None:
     """Applies the patches of an effect to an object. The journal can undo them, and snapshots are unaffected."""
     journal: Journal = state["_journal"]
     journal.loans.clear()  # the application may have read the object
+    mark, checksum = len(journal.changes), journal.checksum
+    try:
+        _apply(state, shapes, patches)
+    except RecursionError:  # in a deep key; the result must not depend on this server's free stack
+        if is_on_dedicated_stack():
+            raise
+        journal.end(mark, undo=True)
+        journal.checksum = checksum
+        LARGE_STACK.run(_apply, state, shapes, patches)
+
+
+def _apply(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Iterable[Patch]) -> None:
+    journal: Journal = state["_journal"]
     key: Any
     for patch in patches:
         if not patch.path:  # replaces whole attributes

@@ -56,6 +56,15 @@ PROCESSES = (
         new="pass",
         rule=ANY_PLACE,
         why="only the version of Python limits the depth of the state",
+        tests=(f"{NESTING}::test_a_new_cluster_has_the_same_limit",),
+    ),
+    Mutant(
+        name="an-old-log-stores-a-deep-value",
+        at="objects.replay.old_shapes:_OldValue.store",
+        old="check_nesting(data)",
+        new="pass",
+        rule=ANY_PLACE,
+        why="a command that failed succeeds when its log is replayed",
         tests=(f"{NESTING}::test_a_command_cannot_store_or_return_more_than_the_limit",),
     ),
     Mutant(

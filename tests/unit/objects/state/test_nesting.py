@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
 import pytest
 
-from paxos_rsm.errors import CommandFailed
+from paxos_rsm.errors import CommandFailed, InvalidArgument
 from paxos_rsm.objects import Events, Packing, Replicated, command, query
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.replay.encodings import has_any_depth
 from paxos_rsm.objects.state.nesting import NESTING_MAX, is_too_deep
-from paxos_rsm.objects.state.stack import retry_on_overflow
+from paxos_rsm.objects.state.stack import LARGE_STACK, retry_on_overflow
 from tests.unit.objects.places import (
     AT,
     call,
@@ -26,6 +29,7 @@ from tests.unit.objects.places import (
     strict,
     with_frames_left,
 )
+from tests.unit.objects.rounds import execute, with_effects
 
 
 @dataclass(frozen=True)
@@ -131,6 +135,25 @@ def test_a_command_cannot_store_or_return_more_than_the_limit(name):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", ["post", "give", "take_later"])
+def test_a_new_cluster_has_the_same_limit(name, caplog):
+    machine = with_effects(Forum)
+    call(machine, name, NESTING_MAX)
+    before = machine.digest()
+    with pytest.raises(CommandFailed):
+        call(machine, name, NESTING_MAX + 1)
+    assert "nested" in caplog.text
+    assert restored(machine).digest() == before
+
+
+def test_a_new_cluster_refuses_a_deeper_argument():
+    machine = with_effects(Forum)
+    call(machine, "take", lists(NESTING_MAX))
+    with pytest.raises(InvalidArgument, match="nested"):
+        call(machine, "take", lists(NESTING_MAX + 1))
+
+
+@pytest.mark.slow
 def test_a_deeper_argument_is_refused():
     assert outcome(b"take\0\x91" + nested(NESTING_MAX)) is Outcome.RETURNED
     for levels in (NESTING_MAX + 1, 20_000, 300_000):
@@ -151,11 +174,18 @@ def test_the_log_names_the_attribute_and_the_nesting_limit(caplog):
 
 
 @pytest.mark.slow
-def test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack():
-    machine = strict(Forum)
+@pytest.mark.parametrize("machine_of", [strict, with_effects])
+def test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack(machine_of):
+    machine = machine_of(Forum)
     call(machine, "fill", NESTING_MAX)
     assert everywhere(lambda: restored(machine).digest()) == machine.digest()
     assert retry_on_overflow(with_frames_left(80, lambda: call(machine, "read")).__eq__, replies(NESTING_MAX))
+
+
+@pytest.mark.slow
+def test_the_deepest_value_is_removed_and_put_back_with_a_short_stack():
+    machine = strict(Forum)
+    call(machine, "fill", NESTING_MAX)
 
     def unliked(undo):
         other = restored(machine)
@@ -177,6 +207,43 @@ def test_the_deepest_state_of_a_folder_is_saved_and_restored_with_a_short_stack(
     assert everywhere(lambda: restored(folder).digest()) == folder.digest()
 
 
+class Votes(Replicated):
+    history: list[int]
+    by_reply: dict[Reply, list[int]]
+
+    @command
+    def change(self, steps: list[tuple[int, bool]]) -> tuple[list[int], list[list[int]]]:
+        return change_votes(self.history, self.by_reply, steps)
+
+
+def change_votes(history, by_reply, steps):
+    for levels, removes in steps:
+        history.append(levels)  # precedes the deep key, and must not be applied twice
+        if removes:
+            by_reply.pop(replies(levels), None)
+        else:
+            by_reply.setdefault(replies(levels), []).append(len(history))
+    return list(history), [list(each) for each in by_reply.values()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "prefix"), [(ObjectMachine, b""), (ObjectFolder, b"a\0")])
+@pytest.mark.parametrize("seed", range(2))
+def test_effects_on_deep_keys_match_plain_python_with_any_free_stack(kind, prefix, seed):
+    method = definition_of(Votes).methods["change"]
+
+    def run():
+        machine, history, by_reply, draw = with_effects(Votes, kind), [], {}, random.Random(seed)
+        for _ in range(8):
+            steps = [(draw.choice([1, 400, NESTING_MAX]), draw.random() < 0.3) for _ in range(3)]
+            [answer] = execute(machine, [prefix + method.call((steps,), {})])
+            assert method.result(answer) == LARGE_STACK.run(change_votes, history, by_reply, steps)
+        assert restored(machine).digest() == machine.digest()
+        return vars(machine.object)["_journal"].checksum
+
+    everywhere(run)
+
+
 class Packed(Replicated):
     last: Reply | None = None
     copied: Reply | None = None
@@ -187,8 +254,9 @@ class Packed(Replicated):
         self.last = self.copied = replies(levels)
 
 
-def test_the_deepest_computed_attribute_is_restored_with_a_short_stack():
-    machine = strict(Packed)
+@pytest.mark.parametrize("machine_of", [strict, with_effects])
+def test_the_deepest_computed_attribute_is_restored_with_a_short_stack(machine_of):
+    machine = machine_of(Packed)
     call(machine, "post", NESTING_MAX)
     assert everywhere(lambda: restored(machine).digest()) == machine.digest()
     assert not machine.packing_error
