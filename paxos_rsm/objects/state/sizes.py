@@ -24,7 +24,7 @@ def estimated_bytes(value: Any, budget: int = BUDGET) -> int:
     if isinstance(value, dict | list | tuple | deque | frozenset):
         parts = sample(value, min(SAMPLED, budget))
         scale = len(value) / max(len(parts), 1)
-        parts += [value.get(key) for key in parts] if isinstance(value, dict) else []
+        parts += sample(value.values(), len(parts)) if isinstance(value, dict) else []
     else:
         names = fields_of(type(value)) or getattr(type(value), "model_fields", ())
         parts, scale = [getattr(value, name, None) for name in names], 1

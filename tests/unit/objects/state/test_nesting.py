@@ -238,6 +238,7 @@ def test_effects_on_deep_keys_match_plain_python_with_any_free_stack(kind, prefi
             steps = [(draw.choice([1, 400, NESTING_MAX]), draw.random() < 0.3) for _ in range(3)]
             [answer] = execute(machine, [prefix + method.call((steps,), {})])
             assert method.result(answer) == LARGE_STACK.run(change_votes, history, by_reply, steps)
+            assert machine.size()[1] > 0
         assert restored(machine).digest() == machine.digest()
         return vars(machine.object)["_journal"].checksum
 
