@@ -119,6 +119,7 @@ def test_old_and_new_clients_call_old_and_new_servers(new_cluster, older, tmp_pa
     call(first, ROOT)
     upgrade(first)
     upgrade(third)
+    # A server that gets the new form in a snapshot does not log it.
+    eventually(lambda: "class=Hall number=2" in "".join(cluster.logs().values()), "new encoding")
     call(third, ROOT, older, oldest)
-    assert "number=2" in third.log(), "the servers have begun the new encoding"
     assert "quarantined" not in "".join(cluster.logs().values())
