@@ -8,7 +8,7 @@ from paxos_rsm.lab.bank import accounts
 from paxos_rsm.lab.bank.features import Feature
 from tests.compatibility.record import ROOT
 from tests.integration.releases import is_older, run_from
-from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.integration.waiting import TIMEOUT_S, eventually, make_leader
 
 RELEASE = "70f679be"
 BROKEN_IN_RELEASE = {Feature.TRANSFERS, Feature.LARGE_INITIAL_VALUES}
@@ -35,7 +35,7 @@ def upgrade(cluster, folder, bank, endpoints, wait_for_orders):
 
     def lead(server):
         with Client(endpoints, timeout_s=TIMEOUT_S) as client:
-            client.move_leader(server.name)
+            make_leader(client, server)
         wait_for_orders()
 
     def restart(server, stop):

@@ -27,7 +27,7 @@ from tests.integration.conftest import ROOT
 from tests.integration.load import Load
 from tests.integration.raw import Calls
 from tests.integration.releases import RELEASE_VERSION, is_older, run_from, unpack_release
-from tests.integration.waiting import eventually, same_state, status_now
+from tests.integration.waiting import eventually, make_leader, same_state, status_now
 
 pytestmark = pytest.mark.upgrade
 
@@ -75,7 +75,7 @@ def test_an_upgrade_server_by_server(new_cluster, release, older):
 
         def lead(server):
             with Client(cluster.endpoints, timeout_s=DEADLINE_S) as client:
-                client.move_leader(server.name)
+                make_leader(client, server)
             eventually(lambda: cluster.leader(everyone=True) == server.name, f"{server.name} leading")
             load.wait_for(1, *writers)
 

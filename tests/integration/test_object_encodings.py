@@ -11,7 +11,7 @@ from tests.compatibility.record import unpack_package
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
 from tests.integration.test_mixed_versions import older, run_from  # noqa: F401
-from tests.integration.waiting import eventually, same_state
+from tests.integration.waiting import eventually, make_leader, same_state
 
 pytestmark = pytest.mark.upgrade
 
@@ -95,7 +95,7 @@ def test_old_and_new_clients_call_old_and_new_servers(new_cluster, older, tmp_pa
         """Lets a server lead, and runs the caller with each package. All servers must then have the same bytes."""
         cluster.wait_for_leader(everyone=True)
         with Client(cluster.endpoints, timeout_s=DEADLINE_S) as client:
-            client.move_leader(server.name)
+            make_leader(client, server)
         for package in packages:
             environment = os.environ | {"PYTHONPATH": f"{package}{os.pathsep}{code}", "PYTHONSAFEPATH": "1"}
             subprocess.run(

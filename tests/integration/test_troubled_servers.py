@@ -11,7 +11,6 @@ from random import Random
 import grpc
 import pytest
 
-from paxos_rsm import Client
 from paxos_rsm.core.paxos.types import Ballot
 from paxos_rsm.errors import DeadlineExceeded, Unavailable, UnknownOutcome
 from tests.forms import short_or_long
@@ -27,7 +26,7 @@ from tests.integration.disks import identity_on_disk, log_on_disk, segments_of
 from tests.integration.load import Load
 from tests.integration.processes import check_one_sentence, ended_server
 from tests.integration.raw import Calls, Failed, RawSession
-from tests.integration.waiting import TIMEOUT_S, eventually, same_state, status_now, status_of
+from tests.integration.waiting import TIMEOUT_S, eventually, make_leader, same_state, status_now, status_of
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 NOISE = [
@@ -99,20 +98,12 @@ def test_a_server_of_another_cluster_at_a_peers_address_is_refused(cluster):
     eventually(lambda: same_state(cluster), "equal states")
 
 
-def has_moved_leader(cluster, name):
-    """Asks for another leader. The request may time out while that server still catches up after its restart."""
-    with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
-        try:
-            return kv.move_leader(name)
-        except Unavailable:
-            return None
-
-
 @pytest.mark.fast
 def test_every_server_restarted_in_turn_under_load(cluster):
     with Load(writer("rolling", cluster.endpoints)) as load:
         for server in cluster:
-            eventually(lambda server=server: has_moved_leader(cluster, server.name), "leader that was chosen")
+            with client_at(*cluster.endpoints) as client:
+                make_leader(client, server)
             eventually(lambda: cluster.leader(everyone=True), "leader")
             load.wait_for(2)
             assert server.terminate(timeout_s=30) == 0

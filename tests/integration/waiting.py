@@ -3,6 +3,7 @@
 import asyncio
 import time
 
+from paxos_rsm import Unavailable
 from paxos_rsm.lab.local.errors import LocalClusterError
 
 TIMEOUT_S = 60.0
@@ -45,6 +46,18 @@ def leader_among(servers):
         if answer.role == "leader" and len(same) == len(answers):
             return answer.name
     return None
+
+
+def make_leader(client, server):
+    """Moves the leadership to a server. Tries again, because the leader refuses one that has only just started."""
+
+    def has_moved():
+        try:
+            return client.move_leader(server.name)
+        except Unavailable:
+            return None
+
+    eventually(has_moved, f"transfer to {server.name}")
 
 
 def same_state(cluster):
