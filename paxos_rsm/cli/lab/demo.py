@@ -10,7 +10,7 @@ import functools
 import itertools
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
@@ -35,6 +35,9 @@ WRITES_BEFORE = 500
 """Acknowledged writes to wait for before each step: kill the leader, restart it, compare the servers."""
 READ_AT_ONCE = 512
 
+Run = Callable[[Coroutine[Any, Any, None]], None]
+"""Runs a coroutine to its end, like ``asyncio.run``."""
+
 
 def key_of(number: int) -> bytes:
     return b"demo/%08d" % number
@@ -47,7 +50,7 @@ def value_of(number: int) -> bytes:
 class SteadyWriter:
     """Writes at a constant rate in a separate thread, and records what was acknowledged."""
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
+    def __init__(self, endpoints: Sequence[str], run: Run = asyncio.run) -> None:
         self.numbers: list[int] = []
         """Acknowledged writes."""
         self.times_ms: list[float] = []
@@ -57,7 +60,7 @@ class SteadyWriter:
         self._first_error = "none failed"
         self._endpoints = list(endpoints)
         self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="writer", daemon=True)
+        self._thread = threading.Thread(target=self._run, args=(run,), name="writer", daemon=True)
         self._failure: BaseException | None = None
         self._cancel: Callable[[], object] | None = None
         self._thread.start()
@@ -92,9 +95,9 @@ class SteadyWriter:
                 )
             time.sleep(0.02)
 
-    def _run(self) -> None:
+    def _run(self, run: Run) -> None:
         try:
-            asyncio.run(self._write())
+            run(self._write())
         except BaseException as error:  # raised again in the main thread
             self._failure = error
 
@@ -143,7 +146,7 @@ class Story:
         self._console.print(f"  {text}", highlight=False)
 
 
-def run_demo(story: Story, cluster: LocalCluster, factory: ChannelFactory | None = None) -> None:
+def run_demo(story: Story, cluster: LocalCluster, run: Run, factory: ChannelFactory | None) -> None:
     endpoints = dict(zip(cluster.names, parse_endpoints(cluster.endpoints, factory=factory), strict=True))
     with story.step("start three servers, each a process with its own data directory"):
         cluster.start(timeout_s=STEP_TIMEOUT_S)
@@ -153,8 +156,8 @@ def run_demo(story: Story, cluster: LocalCluster, factory: ChannelFactory | None
             story.print(f"{server.name}  {server.endpoint}  process {server.pid}{role}")
     followers = [name for name in cluster.names if name != leader]
     with story.step("write through one server, read through another"):
-        asyncio.run(_write_and_read(story, endpoints, *followers))
-    writer = SteadyWriter(list(endpoints.values()))
+        run(_write_and_read(story, endpoints, *followers))
+    writer = SteadyWriter(list(endpoints.values()), run)
     try:
         with story.step("write continuously through all three servers"):
             writer.wait_for(WRITES_BEFORE)
@@ -177,7 +180,7 @@ def run_demo(story: Story, cluster: LocalCluster, factory: ChannelFactory | None
         for name in cluster.names:
             story.print(f"{name}  applied slot {slot}  digest {digest}")
     with story.step(f"read every acknowledged write through {leader}"):
-        asyncio.run(_read_back(endpoints[leader], writer.numbers))
+        run(_read_back(endpoints[leader], writer.numbers))
         story.print(f"{count} of {count} found, each executed once")
 
 
@@ -249,8 +252,9 @@ def demo(grpcio: bool) -> None:
         console.print(f"the peers and the client use grpcio {grpc.__version__}")
     cluster = LocalCluster(SERVERS, options={"peer-transport": "grpcio"} if grpcio else None)
     try:
-        with raising_on_signals():
-            run_demo(Story(console), cluster, factory)
+        # The clients use one loop in turn, because grpcio logs an error if a call ends after its loop was closed.
+        with raising_on_signals(), asyncio.Runner() as runner:
+            run_demo(Story(console), cluster, runner.run, factory)
     except EndedBySignal:
         raise click.Abort from None
     except (PaxosRsmError, Failure) as error:

@@ -1,5 +1,6 @@
 """The demo with fake servers, so that each of its claims can be made false."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -111,6 +112,17 @@ def test_the_demo_kills_and_restarts_the_leader_and_verifies_every_write(cluster
         assert words in result.stdout
     read_through = [arguments["endpoints"] for what, arguments in client.calls if what == "client"]
     assert read_through == [("n1:2379",), ("n3:2379",), ("n1:2379", "n2:2379", "n3:2379"), ("n2:2379",)]
+
+
+def test_all_clients_use_one_event_loop_for_the_sake_of_grpcio(cluster, client, monkeypatch):
+    async def enter(self):
+        loops.add(asyncio.get_running_loop())
+        return await original(self)
+
+    loops, original = set(), client.__aenter__
+    monkeypatch.setattr(client, "__aenter__", enter)
+    assert run("demo").exit_code == 0
+    assert len(loops) == 1
 
 
 def test_a_lost_write_is_found(cluster, client, monkeypatch):
