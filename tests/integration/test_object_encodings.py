@@ -119,7 +119,7 @@ def test_old_and_new_clients_call_old_and_new_servers(new_cluster, older, tmp_pa
     call(first, ROOT)
     upgrade(first)
     upgrade(third)
-    # A server that gets the new form in a snapshot does not log it.
+    # Search all logs, because a server that catches up from a snapshot does not log this line.
     eventually(lambda: "class=Hall number=2" in "".join(cluster.logs().values()), "new encoding")
     call(third, ROOT, older, oldest)
     assert "quarantined" not in "".join(cluster.logs().values())

@@ -49,12 +49,14 @@ def leader_among(servers):
 
 
 def make_leader(client, server):
-    """Moves the leadership to a server. Tries again, because the leader refuses one that has only just started."""
+    """Transfers leadership to ``server``. Retries, because a transfer fails if that server has only just started."""
 
     def has_moved():
         try:
             return client.move_leader(server.name)
-        except Unavailable:
+        except Unavailable as error:
+            if "transfer" not in str(error):
+                raise
             return None
 
     eventually(has_moved, f"transfer to {server.name}")

@@ -252,7 +252,7 @@ def demo(grpcio: bool) -> None:
         console.print(f"the peers and the client use grpcio {grpc.__version__}")
     cluster = LocalCluster(SERVERS, options={"peer-transport": "grpcio"} if grpcio else None)
     try:
-        # The clients use one loop in turn, because grpcio logs an error if a call ends after its loop was closed.
+        # All clients share one event loop, because grpcio logs an error if a call ends after its loop has closed.
         with raising_on_signals(), asyncio.Runner() as runner:
             run_demo(Story(console), cluster, runner.run, factory)
     except EndedBySignal:
