@@ -3,6 +3,7 @@
 import errno
 from random import Random
 
+from paxos_rsm.lab.engine.bandwidth import Bandwidth
 from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
 
 DATA_DIRECTORY = "/data"
@@ -18,6 +19,8 @@ class Disk:
         self.files = MemoryFiles()
         self.sync_s = SYNC_S
         """Average seconds for a sync. A slow disk has more."""
+        self.limit: Bandwidth | None = None
+        """Limits the writing of log entries. Snapshots are not limited."""
         self.flipped: tuple[str, int] | None = None
         """File and position of the last flipped bit."""
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Sequence
 
-from paxos_rsm.core.paxos.ready import Write
+from paxos_rsm.core.paxos.log import entry_bytes
+from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WriteDecided
 from paxos_rsm.core.wal.base import WriteBatch, as_group
 from paxos_rsm.core.wal.segments import SegmentLog
 from paxos_rsm.core.wal.writer import SPACE_POLL_S, SYNC_SECONDS
@@ -72,7 +73,11 @@ class SimulatedWriter:
         last_number, writes, must_sync = as_group(self._queue)
         self._queue = []
         self._log.append(writes)
-        self._later(self._disk.draw_delay_s(), lambda: self._finish_group(last_number, must_sync))
+        delay_s = self._disk.draw_delay_s()
+        if self._disk.limit is not None:
+            entries = (each.entry for each in writes if isinstance(each, WriteAccepted | WriteDecided))
+            delay_s += self._disk.limit.carry(sum(map(entry_bytes, entries)), self._process.loop.now)
+        self._later(delay_s, lambda: self._finish_group(last_number, must_sync))
 
     def _finish_group(self, last_number: int, must_sync: bool) -> None:
         if must_sync:

@@ -2,7 +2,7 @@
 
 A connection has two ends, which are transports as in asyncio. Bytes travel in order, at the speed of the link, and
 arrive in pieces, which are smaller on a slow link. If the link is cut, they wait and arrive after it is restored,
-because TCP repeats lost data.
+because TCP repeats lost data. Connections that share a limit (``Network.limits``) take turns, piece by piece.
 
 If the process of an end has died, arriving data is answered by a reset, as a kernel does. If its machine has lost its
 power, nothing is answered until the machine is up again, so peers may wait for a long time.
@@ -17,6 +17,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, cast
 
+from paxos_rsm.lab.engine.bandwidth import Bandwidth
 from paxos_rsm.lab.engine.links import SimulatedLinks
 from paxos_rsm.lab.engine.loop import Process, SimulatedLoop, here
 from paxos_rsm.lab.engine.machine import Machine
@@ -28,6 +29,8 @@ SEGMENT_BYTES = 64 * 1024
 PACKET_BYTES = 1_460
 PIECE_S = 0.001
 """A receiver gets the data of this many seconds in one piece: at least a packet, at most a segment."""
+LIMITED_PIECE_S = 0.02
+"""The same on a link with a limit. Such a link is busy for long, and smaller pieces would cost much CPU time."""
 RETRY_S = 0.2
 """Seconds between attempts of TCP to send over a link that is cut."""
 CONNECT_RETRY_S = 1.0
@@ -71,6 +74,8 @@ class Network(SimulatedLinks[Machine]):
         self.bytes_per_s = 125e6
         self.slow_links: dict[Machine, float] = {}
         """Bytes per second of machines with slow links."""
+        self.limits: dict[tuple[Machine, Machine], Bandwidth] = {}
+        """Lasting limits by sender and receiver. Several links may share one. Never remove a limit; raise it."""
         self.silent: set[End] = set()
         """Closed ends that do not answer, so that the other end considers the connection open."""
         self.listeners: dict[tuple[Machine, int], Listener] = {}
@@ -140,6 +145,13 @@ class Network(SimulatedLinks[Machine]):
         slow, usual = self.slow_links, self.bytes_per_s
         return min(slow.get(sender, usual), slow.get(receiver, usual)) if slow else usual
 
+    def piece_bytes(self, sender: Machine, receiver: Machine) -> int:
+        """Returns the maximum bytes that arrive in one piece."""
+        size = self.speed(sender, receiver) * PIECE_S
+        if limit := self.limits.get((sender, receiver)):
+            size = min(size, limit.bytes_per_s * LIMITED_PIECE_S)
+        return min(SEGMENT_BYTES, max(PACKET_BYTES, int(size)))
+
 
 class End(asyncio.Transport):
     """One end of a connection."""
@@ -163,6 +175,8 @@ class End(asyncio.Transport):
         """Whether the end is closing for writes but still reads."""
         self._unsent: deque[memoryview] = deque()
         self._unsent_bytes = 0
+        self._at_limit: deque[tuple[str, bytes]] = deque()
+        """Packets that have yet to pass the limit of the link. The first one is passing it."""
         self._in_flight: deque[tuple[str, bytes]] = deque()
         self._window_bytes = WINDOW_BYTES
         self._free_at = 0.0
@@ -254,8 +268,7 @@ class End(asyncio.Transport):
 
     def _send(self) -> None:
         """Sends buffered data as far as the window allows. Once all is sent, completes a pending close."""
-        speed = self.network.speed(self.machine, self.peer.machine)
-        piece_bytes = min(SEGMENT_BYTES, max(PACKET_BYTES, int(speed * PIECE_S)))
+        piece_bytes = self.network.piece_bytes(self.machine, self.peer.machine)
         while self._unsent and self._window_bytes > 0:
             written = self._unsent.popleft()
             data = bytes(written[:piece_bytes])
@@ -290,6 +303,24 @@ class End(asyncio.Transport):
         self.process.call(self._connection_lost, None)
 
     def _transmit(self, kind: str, data: bytes) -> None:
+        if (self.machine, self.peer.machine) not in self.network.limits:
+            self._put_on_link(kind, data)
+            return
+        self._at_limit.append((kind, data))
+        if len(self._at_limit) == 1:
+            self._enter_limit()
+
+    def _enter_limit(self) -> None:
+        loop, limit = self.network.loop, self.network.limits[self.machine, self.peer.machine]
+        _, data = self._at_limit[0]
+        loop.after(limit.carry(len(data), loop.now), self._leave_limit)
+
+    def _leave_limit(self) -> None:
+        self._put_on_link(*self._at_limit.popleft())
+        if self._at_limit:
+            self._enter_limit()
+
+    def _put_on_link(self, kind: str, data: bytes) -> None:
         """Puts a packet on the link, and schedules its arrival after those of all earlier packets."""
         network = self.network
         now = network.loop.now

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from typing import Any
+from weakref import WeakValueDictionary
 
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.paxos.types import NodeId
@@ -19,6 +20,8 @@ class ProtocolRules:
 
     def __init__(self, world: WorldBase) -> None:
         self.world = world
+        self.replicas: WeakValueDictionary[str, ReplicaLoop] = WeakValueDictionary()
+        """The latest replica of each server, by name. A strong reference would delay the finalizers of a dead one."""
         self._oracle = Oracle()
         self._disks: dict[NodeId, DiskModel] = {}
 
@@ -27,6 +30,7 @@ class ProtocolRules:
         oracle, log, identity = self._oracle, directory.log, directory.identity
         node, boot_count = identity.incarnation, identity.boot_count
         self.world.events.servers[node] = identity.name
+        self.replicas[identity.name] = loop
         disk = self._disks.setdefault(node, DiskModel(node))
 
         def check_entries(effects: Effects) -> None:

@@ -45,6 +45,7 @@ class SimulatedCluster:
         self._make_machine = make_machine
         self._tuning = tuning
         self._rules = ProtocolRules(world)
+        self.replicas = self._rules.replicas
         self._servers: dict[str, Supervised] = {}
         self._machines: list[Machine] = []
         self._machine_count = 0
