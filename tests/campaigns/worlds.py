@@ -32,6 +32,7 @@ from tests.campaigns.locks import elections, locks
 from tests.campaigns.object_events import events
 from tests.campaigns.object_leases import object_leases
 from tests.campaigns.object_time import object_time
+from tests.campaigns.overload import overload
 from tests.campaigns.runners import intervals, leaders, partitions
 from tests.campaigns.seats import seats
 from tests.campaigns.shared_state import barriers, groups, updates, views
@@ -49,7 +50,7 @@ PROGRAMS = {
         *(store, members, gateway, watches, events, leases, object_leases, locks, elections, identities),
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
-        *(object_time, upgrades, cancellations, seats),
+        *(object_time, upgrades, cancellations, seats, overload),
         *(barriers, groups, updates, views),
         *(
             examples.cashier,
