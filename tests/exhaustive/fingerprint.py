@@ -29,7 +29,7 @@ FIELDS = {
     "Node": Fields(
         "_core acceptor decisions proposer election reads reconfiguration",
         constant="ticks me settings rtts log _handlers",
-        unused="succession _route _sent_news _held_up_since _ticked_at _has_sent_heartbeat _behind",
+        unused="succession congestion _route _sent_news _held_up_since _ticked_at _has_sent_heartbeat _behind",
     ),
     "NodeCore": Fields(
         "me log configurations",
@@ -63,12 +63,12 @@ FIELDS = {
         constant="_core _acceptor _decisions",
         unused="queued_count acked _proposed_at _decided_at",
     ),
-    "Proposal": Fields("entry acks decided", unused="sent_at is_repeated"),
+    "Proposal": Fields("entry acks decided", unused="proposed_at sent_at"),
     "LeaderElection": Fields(
         "max_round",
         constant="_core disk_is_slow disk_is_stuck",
         unused="peers attempts start_at supports_until beat_at _linked_at _led_since has_news _leader _reach "
-        "_known_of _known_at",
+        "_known_of _known_at is_lagging _awaited _awaited_at",
     ),
     "Reads": Fields(
         "poll arrived polls _asked _confirming _next_id",

@@ -1,4 +1,8 @@
-"""Linearizable reads at this server. A read is first queued, then requested, then granted an index, then served."""
+"""Linearizable reads at this server. A read is first queued, then requested, then granted an index, then served.
+
+A late request stays open while another one is sent. The index of a request also serves the reads of all earlier ones,
+because they arrived before it was sent.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -11,13 +15,15 @@ from paxos_rsm.util.structs import mutable
 ReadDone = Callable[[Slot | None], None]
 """Called with the applied slot that serves a read, or with None if there is no leader."""
 
+REQUESTS_MAX = 1024
+"""Open requests above which reads wait for an answer, or for the next retry."""
+
 
 @mutable
 class _ReadGroup:
     reads: list[ReadDone]
     index: Slot
     """The read index. Until it is granted, the lowest correct one."""
-    asked_at: int = 0
 
 
 class PendingReads:
@@ -29,7 +35,7 @@ class PendingReads:
         self.queued: list[ReadDone] = []
         self.requested: dict[int, _ReadGroup] = {}
         self.granted: list[_ReadGroup] = []
-        self._last_id = self._leaderless_ticks = 0
+        self._last_id = self._asked_at = self._leaderless_ticks = 0
         self.has_caught_up = False
         """Whether a linearizable read has succeeded since the start. Until then the state may be very old."""
 
@@ -42,11 +48,17 @@ class PendingReads:
     def request_index(self) -> None:
         """Requests one index for all queued reads. The first asks the leader, whose answer can show a forked log."""
         node = self._node
+        if len(self.requested) >= REQUESTS_MAX and not self._is_retry_due:
+            return
         if node.route is not None or (self.has_caught_up and node.reads.quorum.are_on):
             self._last_id += 1
-            self.requested[self._last_id] = _ReadGroup(self.queued, self._index_min(), node.ticks.now)
-            self.queued = []
+            self.requested[self._last_id] = _ReadGroup(self.queued, self._index_min())
+            self.queued, self._asked_at = [], node.ticks.now
             node.read(self._last_id, by_leader=not self.has_caught_up)
+
+    @property
+    def _is_retry_due(self) -> bool:
+        return self._node.ticks.now - self._asked_at >= self._node.rtts.election_ticks
 
     def _index_min(self) -> Slot:
         """Returns the lowest correct index for a read that starts now, or 0. A lower one proves a forked log."""
@@ -67,6 +79,8 @@ class PendingReads:
             elif grant.index < group.index:
                 raise LogForked(f"it has decided slot {group.index}, but the leader only slot {grant.index}")
             else:
+                while self.requested and (oldest := next(iter(self.requested))) < grant.read_id:
+                    self.granted.append(_ReadGroup(self.requested.pop(oldest).reads, grant.index))
                 group.index = grant.index
                 self.granted.append(group)
 
@@ -84,10 +98,9 @@ class PendingReads:
                 done(applied_slot)
 
     def tick(self, ticks: int, resend_ticks: int, *, has_leader: bool) -> None:
-        """Retries reads after ``resend_ticks`` without an answer. They fail if there has been no leader for as long."""
-        overdue_tick = self._node.ticks.now - resend_ticks
-        for read_id in [n for n, group in self.requested.items() if group.asked_at <= overdue_tick]:
-            self.queued += self.requested.pop(read_id).reads
+        """Asks again if the last request is late. Fails the queued reads after ``resend_ticks`` without a leader."""
+        if self._is_retry_due and any(group.reads for group in self.requested.values()):
+            self.request_index()
         self._leaderless_ticks = 0 if has_leader else self._leaderless_ticks + ticks
         if self.queued and self._leaderless_ticks >= resend_ticks:
             failed, self.queued = self.queued, []

@@ -52,6 +52,8 @@ class TransportOptions:
     """Time for the peer to answer, plus ``KEEPALIVE_ROUND_TRIPS``. After it the connection is closed."""
     alive_interval_ms: int = 125
     """Interval of the keepalives that a busy server sends, several in an election timeout."""
+    congested_ms: int = 250
+    """Time beyond a round trip after which an unconfirmed frame shows congestion. Longer than between heartbeats."""
     silence_ms: int = 4_000
     """Time without a message after which the streams of a process give way to a new process of its member."""
 

@@ -11,6 +11,7 @@ import pytest
 
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.messages import BULK_BYTES
 from paxos_rsm.core.replica.local_sessions import DOUBLINGS_MAX, GAP_RESEND_TICKS, LocalSessions
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.errors import InvalidArgument, ResourceExhausted, SessionExpired, Unavailable
@@ -21,7 +22,7 @@ from tests.unit.core.replica.harness import Sink
 NUMBER = 5 << 16
 
 
-def make(frame_bytes_max, pending_bytes_max):
+def make(frame_bytes_max, pending_bytes_max, kept=None):
     """Returns local sessions with ticks of 100 ms and a session timeout of 4 s."""
     settings = ReplicaSettings(
         tick_ms=100,
@@ -29,7 +30,7 @@ def make(frame_bytes_max, pending_bytes_max):
         frame_bytes_max=frame_bytes_max,
         pending_bytes_max=pending_bytes_max,
     )
-    return LocalSessions(settings, Ticks(), lambda: 0.0, lambda: None)
+    return LocalSessions(settings, Ticks(), lambda: 0.0, lambda: None, (kept or {}).get)
 
 
 @pytest.fixture
@@ -140,25 +141,40 @@ def test_a_gap_resends_the_frames_from_the_missing_one_on(sessions):
     assert take(sessions) == [b"2", b"3"]
 
 
-def test_what_was_executed_and_not_answered_here_is_sent_again_for_its_results(sessions):
-    """Another server put its commands into the log before the session was attached here.
-
-    The frame of this server is lost.
-    """
+def test_after_a_probe_executed_frames_are_answered_from_the_kept_results():
+    sessions = make(100, 250, {NUMBER: Executed(NUMBER, 1, [b"a", b"b", b"c"], 4, 1)})
     session, sink = opened(sessions)
-    session.submit(b"123", 1, 3)
+    for frame, first_seq, count in ((b"12", 1, 2), (b"3", 3, 1), (b"4", 4, 1)):
+        session.submit(frame, first_seq, count)
     take(sessions)
-    sessions.applied(Executed(NUMBER, 4, [b"4", b"5"], 6))
-    assert sessions.pending_bytes == 3, "results of later frames do not finish the first one"
+    sessions.applied(Executed(NUMBER, 3, [b"c"], 4))
+    assert sessions.pending_bytes == 4, "results of later frames do not finish the first one"
+    sessions.applied(Executed(NUMBER, 4, (), 4))
+    assert sink.answers == {1: b"a", 2: b"b", 3: b"c"}
+    assert ([each.frame for each in session.pending], take(sessions)) == ([b"4"], [])
 
-    ((_, probe),) = pass_ticks(sessions, 5, resend_ticks=5)
-    assert probe.first_seq == 4
-    sessions.applied(Executed(NUMBER, 6, (), 6, 1))
-    assert take(sessions) == [b"123"]
 
-    sessions.applied(Executed(NUMBER, 1, [b"1", b"2", b"3"], 6, 1))
-    assert sink.answers == {1: b"1", 2: b"2", 3: b"3", 4: b"4", 5: b"5"}
-    assert sessions.pending_bytes == 0
+def test_a_large_frame_that_is_executed_already_is_not_logged_again():
+    sessions, large = make(1 << 20, 1 << 20), bytes(BULK_BYTES + 1)
+    session, _ = opened(sessions)
+    sessions.applied(Executed(NUMBER, 2, (), 2))
+    session.submit(large, 1, 1)
+    session.submit(large, 2, 1)
+    probe, second = take(sessions)
+    assert (list(decode_frame(probe).commands), second) == ([], large)
+
+
+def test_large_frames_that_trickle_in_behind_a_gap_cause_one_resend():
+    sessions, resent = make(1 << 20, 1 << 20), []
+    session, _ = opened(sessions)
+    for seq in range(1, 6):
+        session.submit(bytes(BULK_BYTES), seq, 1)
+    take(sessions)
+    for seq in range(2, 7):  # the last one is a probe, which shows that the copies are lost
+        sessions.ticks.now += 100
+        sessions.applied(Gap(NUMBER, seq, 1))
+        resent.append(len(take(sessions)))
+    assert resent == [5, 0, 0, 0, 5]
 
 
 def test_results_that_the_client_has_acknowledged_are_reported_as_none(sessions):

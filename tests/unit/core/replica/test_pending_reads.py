@@ -6,14 +6,20 @@ import pytest
 
 from paxos_rsm.core.paxos.ready import ReadGranted
 from paxos_rsm.core.replica.forked_logs import LogForked
-from paxos_rsm.core.replica.pending_reads import PendingReads
+from paxos_rsm.core.replica.pending_reads import REQUESTS_MAX, PendingReads
 
 RESEND_TICKS = 10
 
 
 @pytest.fixture
 def node():
-    return Mock(decided_through=5, ticks=Mock(now=0), route=Mock(ballot=1), acceptor=Mock(promised=1))
+    return Mock(
+        decided_through=5,
+        ticks=Mock(now=0),
+        route=Mock(ballot=1),
+        acceptor=Mock(promised=1),
+        rtts=Mock(election_ticks=RESEND_TICKS),
+    )
 
 
 @pytest.fixture
@@ -54,13 +60,52 @@ def test_a_refused_read_is_retried(reads, events):
     assert reads.queued == [events.append]
 
 
-@pytest.mark.parametrize("has_leader", [True, False])
-def test_an_overdue_read_is_retried_with_a_leader_and_fails_without(reads, node, events, has_leader):
-    for _ in range(RESEND_TICKS):
-        assert (reads.queued, events) == ([], [])
+def pass_ticks(reads, node, ticks, has_leader=True):
+    for _ in range(ticks):
         node.ticks.now += 1
         reads.tick(1, RESEND_TICKS, has_leader=has_leader)
-    assert (reads.queued, events) == (([events.append], []) if has_leader else ([], [None]))
+
+
+@pytest.mark.parametrize("answered", [1, 2])
+def test_a_late_request_is_repeated_and_either_answer_serves_the_read(reads, node, events, answered):
+    pass_ticks(reads, node, RESEND_TICKS - 1)
+    assert node.read.call_count == 1
+    pass_ticks(reads, node, 1)
+    reads.grant([ReadGranted(answered, 7)])
+    reads.serve(7)
+    pass_ticks(reads, node, 5 * RESEND_TICKS)
+    assert (events, node.read.call_count) == (["caught up", 7], 2)
+
+
+def test_a_late_index_serves_no_read_that_arrived_after_its_request(reads, node):
+    later = []
+    reads.add(later.append)
+    pass_ticks(reads, node, RESEND_TICKS)
+    reads.grant([ReadGranted(1, 7)])
+    reads.serve(7)
+    reads.grant([ReadGranted(2, 9)])
+    reads.serve(9)
+    assert later == [9]
+
+
+def test_at_the_limit_of_open_requests_reads_wait_for_the_next_retry(reads, node, events):
+    for _ in range(2 * REQUESTS_MAX):
+        reads.add(events.append)
+        reads.request_index()
+    assert node.read.call_count == REQUESTS_MAX
+    pass_ticks(reads, node, RESEND_TICKS)
+    reads.grant([ReadGranted(REQUESTS_MAX + 1, 7)])
+    reads.serve(7)
+    assert events.count(7) == 2 * REQUESTS_MAX + 1
+
+
+def test_a_refused_read_fails_after_a_while_without_a_leader(reads, node, events):
+    node.route = None
+    reads.grant([ReadGranted(1, None)])
+    pass_ticks(reads, node, RESEND_TICKS - 1, has_leader=False)
+    assert events == []
+    pass_ticks(reads, node, 1, has_leader=False)
+    assert events == [None]
 
 
 def test_a_first_index_below_a_decided_slot_proves_a_fork(reads):

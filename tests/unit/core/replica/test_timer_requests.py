@@ -9,6 +9,7 @@ import pytest
 
 from paxos_rsm.core.paxos import messages as m
 from paxos_rsm.core.replica import timers
+from paxos_rsm.core.replica.timer_requests import TRIES_MAX
 from paxos_rsm.machines.base import Timer
 from tests.unit.core.replica import harness
 from tests.unit.core.replica.harness import SETTINGS, Servers
@@ -161,10 +162,25 @@ def test_a_request_that_is_lost_is_given_up(servers):
     holder.arm()
     servers.lossy = {m.TimerRequest}
     holder.ask(7)
-    servers.run(5)
+    servers.run(TRIES_MAX * servers[1].settings.resend_ticks - 1)
     assert holder.told == []
-    servers.run(10)
+    servers.run(1)
     assert holder.told == [None]
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_the_answer_to_a_late_request_or_to_its_repetition_counts(servers, is_lost):
+    asker = servers.others[0]
+    holder, answers = Holder(servers, asker), []
+    holder.arm()
+    servers[asker].timer_requests.ask([7], answers.append, restarts=False)
+    servers.turn(asker)
+    first, servers.wire = servers.wire, []
+    servers.lossy = set() if is_lost else {m.TimerRequest}
+    servers.run(servers[1].settings.resend_ticks + 1)
+    servers.lossy, servers.wire = set(), [] if is_lost else first
+    servers.run(1)
+    assert [len(each) for each in answers] == [1]
 
 
 def test_members_of_older_versions_get_no_such_requests(servers):

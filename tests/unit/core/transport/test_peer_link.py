@@ -316,6 +316,7 @@ async def test_an_error_while_building_the_hello_is_reported():
         PeerTls(),
         own_hello=no_hello,
         durable_record=lambda: 0,
+        received_frames=lambda _: 0,
         check=lambda _: None,
         is_later=lambda _: False,
         on_up=lambda *_: None,
