@@ -122,7 +122,7 @@ class OpenLoopWrites:
     async def _put(self, number, size):
         began = self._pending[number]
         try:
-            result = await next(self._clients).put(f"key/{number}", bytes(size))
+            result = await next(self._clients).put(f"key/{number}", b"v" * size)  # zeros cost more CPU time
             self.revision = max(self.revision, result.revision)
             is_slow = self._world.now - began >= LATENCY_MAX_S
         except ClientError:
