@@ -6,8 +6,10 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.core.paxos.log import entry_bytes
 from paxos_rsm.core.paxos.ready import WriteDecidedThrough
 from paxos_rsm.errors import DiskFull, LogIOError
+from paxos_rsm.lab.engine.bandwidth import Bandwidth
 from paxos_rsm.lab.engine.loop import Process, SimulatedLoop
 from paxos_rsm.lab.engine.machine import Machine
 from paxos_rsm.lab.engine.memory import CrashMode, PowerLost
@@ -52,6 +54,15 @@ def test_a_batch_is_appended_at_once_and_synced_later(storage, mode, left):
     storage.writer.submit(2, [TWO])
     assert storage.reports == []
     assert storage.after_power_failure(mode) == replayed(left)
+
+
+def test_a_limited_disk_takes_time_for_each_entry(storage):
+    storage.disk.limit = Bandwidth(entry_bytes(ONE.entry) / 0.9)
+    storage.writer.submit(1, [ONE])
+    storage.writer.submit(2, [TWO, THREE, WriteDecidedThrough(1)])
+    for durable in ([1], [1], [1, 2]):
+        storage.wait()
+        assert storage.reports == durable
 
 
 def test_queued_batches_form_one_group_that_is_synced_if_any_batch_needs_it(storage):

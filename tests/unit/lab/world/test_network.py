@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from paxos_rsm.lab.engine.bandwidth import Bandwidth
 from paxos_rsm.lab.world.network import WINDOW_BYTES
 from tests.unit.lab.world.worlds import play
 
@@ -54,6 +55,25 @@ async def a_narrow_link_takes_its_time_and_delivers_in_pieces(world):
     assert max(pieces) < 10_000
 
 
+async def connections_share_a_limit_fairly_also_after_healing(world):
+    server, end, *first = await connect(world)
+    second = await asyncio.open_connection(server.name, PORT)
+    limit = world.network.limits[end.peer.machine, server.machine] = Bandwidth(100_000)
+    await world.heal()
+    began = world.now
+
+    async def echo_s(reader, writer, size):
+        sent = world.random.randbytes(size)
+        writer.write(sent)
+        writer.write_eof()
+        assert await reader.read() == sent
+        return world.now - began
+
+    took_s = await asyncio.gather(echo_s(*first, 400_000), echo_s(*second, 50_000))
+    assert took_s == pytest.approx([4.5, 1.0], abs=0.05)
+    assert limit.carried_bytes == 450_000
+
+
 async def a_receiver_that_does_not_read_stops_the_sender(world):
     async def ignore(_reader, writer):
         await asyncio.sleep(1_000)
@@ -73,6 +93,7 @@ def test_data_arrives_in_order_and_is_limited_by_bandwidth_and_window():
     play(
         bytes_come_back_in_order_and_take_their_time,
         a_narrow_link_takes_its_time_and_delivers_in_pieces,
+        connections_share_a_limit_fairly_also_after_healing,
         a_receiver_that_does_not_read_stops_the_sender,
     )
 
