@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from typing import Self
 
 import grpc
 
@@ -26,6 +27,14 @@ class Store:
     name: str
     pids: Mapping[str, int]
     """Process id by endpoint."""
+
+    @classmethod
+    def of_cluster(cls, cluster: LocalCluster) -> Self:
+        return cls(OURS, {str(each.endpoint): each.pid for each in cluster if each.pid is not None})
+
+    @classmethod
+    def of_etcd(cls, etcd: RealEtcd) -> Self:
+        return cls(ETCD, dict(zip(etcd.endpoints, etcd.pids, strict=True)))
 
     def leader(self) -> str:
         """Waits for a leader and returns its endpoint. Raises RuntimeError after 30 s."""
@@ -57,10 +66,10 @@ def both_stores() -> Iterator[list[Store]]:
     """Runs our cluster, and etcd's if it is installed."""
     with ExitStack() as stack:
         cluster = stack.enter_context(LocalCluster(SERVERS))
-        stores = [Store(OURS, {str(each.endpoint): each.pid for each in cluster if each.pid is not None})]
+        stores = [Store.of_cluster(cluster)]
         if etcd_path() is not None:
             etcd = stack.enter_context(RealEtcd(SERVERS, start_new_session=True))
-            stores.append(Store(ETCD, dict(zip(etcd.endpoints, etcd.pids, strict=True))))
+            stores.append(Store.of_etcd(etcd))
         yield stores
 
 

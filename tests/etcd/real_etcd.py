@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
@@ -50,11 +51,16 @@ def _environment() -> dict[str, str]:
 class RealEtcd:
     """A cluster of real etcd members, which runs during a ``with`` block.
 
-    With a ``backup``, it starts from that.
+    With a ``backup``, it starts from that. ``dialed_port`` maps a peer port to that of a proxy in front of it.
     """
 
     def __init__(
-        self, size: int = 1, *flags: str, backup: Path | None = None, start_new_session: bool = False
+        self,
+        size: int = 1,
+        *flags: str,
+        backup: Path | None = None,
+        start_new_session: bool = False,
+        dialed_port: Callable[[int], int] = lambda port: port,
     ) -> None:
         path = etcd_path()
         if path is None:
@@ -63,7 +69,8 @@ class RealEtcd:
         self._directory = Path(tempfile.mkdtemp(prefix="real-etcd-"))
         ports = self._ports.take(2 * size)
         self.endpoints = [f"{HOST}:{port}" for port in ports[:size]]
-        peers = ",".join(f"e{n}=http://{HOST}:{port}" for n, port in enumerate(ports[size:], 1))
+        peer_urls = {port: f"http://{HOST}:{dialed_port(port)}" for port in ports[size:]}
+        peers = ",".join(f"e{n}={url}" for n, url in enumerate(peer_urls.values(), 1))
         self._commands = [
             [
                 path,
@@ -72,7 +79,7 @@ class RealEtcd:
                 *("--listen-client-urls", f"http://{HOST}:{client}"),
                 *("--advertise-client-urls", f"http://{HOST}:{client}"),
                 *("--listen-peer-urls", f"http://{HOST}:{peer}"),
-                *("--initial-advertise-peer-urls", f"http://{HOST}:{peer}"),
+                *("--initial-advertise-peer-urls", peer_urls[peer]),
                 *("--initial-cluster", peers),
                 *flags,
             ]
@@ -104,6 +111,11 @@ class RealEtcd:
                 tail = self._log(1).read_text(errors="replace")[-2000:]
                 raise RuntimeError(f"etcd did not start: {tail}")
             time.sleep(0.05)
+
+    def kill(self) -> None:
+        """Kills every member. A leader that is stopped instead spends seconds looking for a successor."""
+        for process in self._processes:
+            process.kill()
 
     def kill_and_restart(self, endpoint: str) -> None:
         """Kills a member and starts it again. Does not wait until it serves."""
