@@ -32,6 +32,8 @@ class Deliveries:
 
     def __init__(self) -> None:
         self.written_frames = 1
+        self.are_confirmed = False
+        """Whether the peer is new enough to confirm frames."""
         self._by_key: dict[Hashable, _Delivery] = {}
         self._unconfirmed: deque[tuple[int, _Delivery]] = deque()
         """The written messages, each with the number of its last frame."""
@@ -68,6 +70,7 @@ class Deliveries:
     def confirm(self, received_frames: int, now: float) -> float:
         """Takes the peer's count of our frames, or 0 if there is none. Returns the age of the oldest other frame."""
         self._now, through = now, received_frames or math.inf
+        self.are_confirmed |= received_frames > 0
         while self._unconfirmed and self._unconfirmed[0][0] <= through:
             _, delivery = self._unconfirmed.popleft()
             delivery.repeat_at = now + delivery.pause_s

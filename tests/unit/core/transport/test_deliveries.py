@@ -30,13 +30,13 @@ BULK = [
 
 class Stream:
     def __init__(self, **options):
-        self.outbox, self._assembler = PeerOutbox(TransportOptions(**options)), Assembler(1 << 20)
+        self.outbox, self.assembler = PeerOutbox(TransportOptions(**options)), Assembler(1 << 20)
         self.deliveries = self.outbox.deliveries
 
     def write_frame(self):
         frame = self.outbox.next_frame()
         self.deliveries.written_frames += 1
-        return decode_frame(frame, self._assembler)[1]
+        return decode_frame(frame, self.assembler)[1]
 
     def send(self, *messages):
         """Returns the messages that leave."""
@@ -112,13 +112,15 @@ def test_ending_the_pauses_frees_only_the_messages_that_have_arrived():
     assert stream.send(accept(5), accept(6)) == [accept(5)]
 
 
-def test_discarding_spares_a_partly_sent_message_and_other_kinds():
+@pytest.mark.parametrize("peer_is_old", [True, False])
+def test_discarding_spares_other_kinds_and_what_an_old_peer_has_partly_received(peer_is_old):
     stream, forward = Stream(), Forward((DATA,))
     for message in (accept(5), accept(6), forward):
         stream.outbox.put(pack(message))
     stream.write_frame()
-    stream.outbox.discard([Accept])
-    assert stream.send(chunk(6)) == [accept(5), forward, chunk(6)]
+    stream.deliveries.confirm(0 if peer_is_old else 1, 0)
+    decode_frame(stream.outbox.discard([Accept]), stream.assembler)
+    assert stream.send(chunk(6)) == [accept(5)] * peer_is_old + [forward, chunk(6)]
 
 
 def test_the_delay_is_the_age_of_the_oldest_unconfirmed_frame():
