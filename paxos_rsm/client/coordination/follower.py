@@ -4,6 +4,8 @@
 2. Watch from the next revision. The watch continues through outages, and its progress tells the age of the copy.
 3. If the watch ends, for example after a compaction or a restore, back off and begin again at step 1.
 
+Requests in the background have no timeout, because starting again would make a slow server send all keys again.
+
 Each change makes a new dict, which is never changed afterwards. So any thread may read the copy without a lock, and
 sees only whole transactions.
 
@@ -95,11 +97,11 @@ class Follower(Generic[E]):
         if wait:
             await self._read(timeout_s)
         if not self.is_stopped:
-            self._start_task(wait, timeout_s)
+            self._start_task(wait)
 
-    def _start_task(self, is_read: bool, timeout_s: float | None = None) -> None:
+    def _start_task(self, is_read: bool) -> None:
         self._client.core.on_close(self.stop)
-        self._task = asyncio.create_task(self._follow(is_read, timeout_s), name="paxos_rsm client follower")
+        self._task = asyncio.create_task(self._follow(is_read), name="paxos_rsm client follower")
         self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:
@@ -165,13 +167,15 @@ class Follower(Generic[E]):
             await self.until(lambda: not self._is_inherited, REFRESH_S)
         self._is_inherited = False
 
-    async def _follow(self, is_read: bool, first_timeout_s: float | None) -> None:
+    async def _follow(self, is_read: bool) -> None:
         """Reads and watches the prefix, and starts again after each error. ``is_read`` skips the first read."""
         pauses, reported = back_off(), ""
         while True:
             try:
                 if not is_read:
-                    await self._read(None if self.copy[1] else first_timeout_s)  # revision 0: never read yet
+                    # A small read waits out any outage, which must not count towards the age of the new copy.
+                    await self._client.api.get(self._prefix + b"\0", timeout_s=math.inf)
+                    await self._read(math.inf)
                 await self._apply_changes()
             except ClientError as error:
                 if self._watch is not None and self._watch.confirmed_at > self._read_at:
@@ -204,7 +208,7 @@ class Follower(Generic[E]):
         request = WatchCreateRequest(key=key, range_end=end, progress_notify=True, fragment=True)
         request.start_revision = self.copy[1] + 1
         stream, self._watch = client.core.watches, Subscription(request, client.namespace.length)
-        async with AsyncWatch(stream, self._watch, client.timeout()) as watch:
+        async with AsyncWatch(stream, self._watch, math.inf) as watch:
             while self._restores == self._current_restores:
                 self._apply(await watch.next_batch(sys.maxsize))  # the buffer has only whole revisions
         raise Compacted("a restored cluster has replaced the one that was read")

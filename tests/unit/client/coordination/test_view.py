@@ -275,3 +275,12 @@ async def test_wrong_arguments_are_refused_before_anything_is_sent(kv, server):
     with pytest.raises(TypeError):
         view["k"] = Flag(True)
     assert not server.frames
+
+
+async def test_a_late_watch_does_not_make_a_view_read_its_keys_again(kv, server, other):
+    kv.timeout_s = 0.5
+    delay_events(kv, 0.8)
+    view = await kv.view("f/")
+    await other.put("f/a", "1")
+    await until(lambda: "a" in view)
+    assert len(server.reads) == 1
