@@ -13,6 +13,7 @@ from paxos_rsm.rpc.services import message_types
 from paxos_rsm.server.monitoring.slow_requests import KEY_BYTES_MAX
 from paxos_rsm.wire.codes import RpcError
 from tests.integration.raw import path_of
+from tests.stage import simulated, staged
 from tests.unit.lab.world.worlds import play
 
 FAST_S, SLOW_S = 0.001, 0.8
@@ -140,3 +141,14 @@ def test_a_write_without_a_quorum_is_logged_as_waiting_for_the_quorum():
         assert put["quorum_ms"] > 0.9 * put["took_ms"]
 
     play(program)
+
+
+@simulated
+async def test_only_a_limited_number_of_requests_is_explained_per_second(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.server.monitoring.slow_requests.PER_SECOND_MAX", 3)
+    async with staged() as stage:
+        for explained in (3, 6):
+            stage.hold()
+            asyncio.get_running_loop().call_later(1.1, stage.release)
+            await asyncio.gather(*(stage.call("KV/Put key: 'k'") for _ in range(10)))
+            assert len((await stage.call("Admin/Overview")).servers[0].slow_requests) == explained
