@@ -23,7 +23,7 @@ from tests.integration.clients import DEADLINE_S, check_written, writer
 from tests.integration.load import Load
 from tests.integration.raw import Calls
 from tests.integration.transports import on_both_transports, transport_of
-from tests.integration.waiting import eventually, make_leader, same_state
+from tests.integration.waiting import eventually, same_state
 
 
 @on_both_transports
@@ -118,7 +118,7 @@ def test_a_mixed_cluster_with_mutual_tls_works_under_every_leader(new_cluster):
     with Load(writer("mixed", cluster.endpoints)) as load:
         for server in cluster:
             eventually(lambda at=server: all(each.connected for each in at.status().members), "connections")
-            make_leader(kv, server)
+            kv.move_leader(server.name)
             load.wait_for(5)
     asyncio.run(check_written(joining.endpoint, {"mixed": load.of("mixed")}))
     eventually(lambda: same_state(cluster), "equal states")

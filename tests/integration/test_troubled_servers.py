@@ -26,7 +26,7 @@ from tests.integration.disks import identity_on_disk, log_on_disk, segments_of
 from tests.integration.load import Load
 from tests.integration.processes import check_one_sentence, ended_server
 from tests.integration.raw import Calls, Failed, RawSession
-from tests.integration.waiting import TIMEOUT_S, eventually, make_leader, same_state, status_now, status_of
+from tests.integration.waiting import TIMEOUT_S, eventually, same_state, status_now, status_of
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 NOISE = [
@@ -103,7 +103,7 @@ def test_every_server_restarted_in_turn_under_load(cluster):
     with Load(writer("rolling", cluster.endpoints)) as load:
         for server in cluster:
             with client_at(*cluster.endpoints) as client:
-                make_leader(client, server)
+                client.move_leader(server.name)
             eventually(lambda: cluster.leader(everyone=True), "leader")
             load.wait_for(2)
             assert server.terminate(timeout_s=30) == 0

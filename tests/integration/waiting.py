@@ -49,7 +49,7 @@ def leader_among(servers):
 
 
 def make_leader(client, server):
-    """Transfers leadership to ``server``. Retries, because a transfer fails if that server has only just started."""
+    """Transfers leadership to ``server``. Retries, because leaders of old releases do not wait for it to connect."""
 
     def has_moved():
         try:

@@ -1,5 +1,7 @@
 """The members: their status, changes, and moving the leadership."""
 
+import asyncio
+
 import pytest
 
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
@@ -11,6 +13,7 @@ from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import simulated, staged_cluster
 from tests.unit.client.calls import LONG_S
+from tests.unit.lab.world.worlds import play
 
 pytestmark = simulated
 
@@ -225,3 +228,21 @@ async def test_membership_calls_send_their_requests_and_update_the_endpoints(ser
         pb.MemberPromoteRequest(ID=2),
         maintenance_pb2.MoveLeaderRequest(targetID=2),
     ]
+
+
+@pytest.mark.slow
+def test_move_leader_waits_for_a_member_that_has_just_started():
+    async def story(world):
+        cluster = await world.cluster()
+        async with cluster.client() as kv:
+            await kv.move_leader("n1")
+            member_id = next(
+                row.member_id for row in await ask_members(cluster.endpoints, 1) if row.name == "n2"
+            )
+            cluster["n2"].kill()
+            await kv.put("k")
+            await world.sleep(2)
+            asyncio.get_running_loop().call_later(0.1, cluster["n2"].start)
+            assert await kv.move_leader(member_id) == member_id
+
+    play(story)

@@ -10,7 +10,8 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from paxos_rsm.cli.admin.member import WHAT_TO_DO, find_member_id
+from paxos_rsm.cli.admin.member import WHAT_TO_DO, _transfer_obstacle, find_member_id
+from paxos_rsm.client.members import MemberStatus
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.etcd.cluster_service import REFUSALS
 from tests.stage import joining
@@ -126,3 +127,19 @@ def test_move_leader_works_through_any_server_by_default_by_name_and_by_id(start
         assert result.stdout == f"Leadership transferred from {before} to {after}\n"
     assert shown("move-leader")["header"]["member_id"] == second.config.member_id
     assert '"RaftTerm" : ' in run("move-leader", "-w", "fields").stdout
+
+
+def test_move_leader_adds_the_cause_of_a_failure(start):
+    _, second, third = start(3)
+    asyncio.run(second.set_leader(False))
+    assert "took too long (the successor did not win" in refused("move-leader", "n2", code=1)
+    asyncio.run(third.crash())
+    assert "took too long (n3 does not answer" in refused("move-leader", "n3", code=1)
+
+
+@pytest.mark.parametrize("to", [2, None])
+@pytest.mark.parametrize(("voters", "cause"), [(1, "n2 is not connected"), (2, "n2 is 5 slots behind")])
+def test_a_running_successor_may_be_cut_off_or_behind(to, voters, cause):
+    leader = MemberStatus("n1", 1, "", "leader", "n1", decided_slot=9)
+    follower = MemberStatus("n2", 2, "", "follower", "n1", decided_slot=4, connected_voters=voters)
+    assert cause in _transfer_obstacle([leader, follower], to)
