@@ -6,6 +6,7 @@ and not their results. A Read of one query with ``wait_ms`` is postponed while t
 
 import asyncio
 import logging
+import math
 from collections.abc import Generator, Iterable, Iterator
 from enum import Enum, auto
 from typing import Any, NamedTuple, Protocol, TypeAlias
@@ -16,7 +17,7 @@ from paxos_rsm.core.api.large_answers import Reading, Recipient
 from paxos_rsm.core.api.observers import LatencyObserver
 from paxos_rsm.core.api.queries import PendingQuery, Queries
 from paxos_rsm.core.api.rpc import failure_of
-from paxos_rsm.errors import PaxosRsmError, Unavailable
+from paxos_rsm.errors import DeadlineExceeded, PaxosRsmError, Unavailable
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.util.varint import length_prefix
@@ -117,6 +118,7 @@ class SessionRead(PendingQuery):
         self._sink = sink
         self._message = message
         self._came_at = self._ready_at = shared.queries.loop.time()
+        self._deadline = self._came_at + (message.timeout_ms or math.inf) / 1000
 
     def cancel(self) -> None:
         super().cancel()
@@ -184,6 +186,8 @@ class SessionRead(PendingQuery):
     def _execute_one(self, request: bytes) -> tuple[Any, bool]:
         """Returns the result of a query, as bytes or an iterator of parts, and whether it has read an old time."""
         queries, caller = self._queries, None
+        if queries.loop.time() > self._deadline:
+            raise DeadlineExceeded("not executed: the timeout of the read passed while it waited")
         replica, identities = queries.replica, queries.identities
         if identities.is_on:
             if identities.has_ended(self._sink.login):

@@ -14,6 +14,7 @@ from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.core.api.identity import SERVER
 from paxos_rsm.core.api.large_answers import FREE_STEPS
+from paxos_rsm.errors import DeadlineExceeded
 from paxos_rsm.machines.kv.access_commands import ChangePassword
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.limits import MIB
@@ -150,3 +151,17 @@ async def test_a_password_change_fails_waiting_reads_and_open_sessions(stage):
     answer = (await reader.receive()).read_results
     assert (answer.failure.code, len(answer.results)) == (StatusCode.UNAVAILABLE, 0)
     assert (await owner.receive()).failure.code == StatusCode.UNAUTHENTICATED
+
+
+async def test_a_read_whose_callers_have_all_timed_out_is_not_executed(stage):
+    async with stage.client() as kv:
+        stage.hold()
+        with pytest.raises(DeadlineExceeded):
+            await kv.get("k", timeout_s=0.1)
+        batch = asyncio.gather(kv.get("k", timeout_s=0.1), kv.get("k"), return_exceptions=True)
+        stream = kv._session._call
+        await asyncio.sleep(0.2)
+        stage.release()
+        assert (await batch)[1].value is None
+        assert stage.queries.of_sessions == 2
+        assert kv._session._call is stream
