@@ -2,17 +2,15 @@
 
 import asyncio
 import math
-import random
 
 import pytest
 
 from paxos_rsm import AsyncClient
 from paxos_rsm._proto import lease_pb2 as pb
-from paxos_rsm.client.transport.calls import ATTEMPT_S, Calls, ask_one
+from paxos_rsm.client.transport.calls import ATTEMPT_S, OPEN_MAX, Calls
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
-from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.lab.local.proxy import REVERSE, Link
 from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.rpc_stream import prefixed
 from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S
 
@@ -54,18 +52,21 @@ async def test_a_call_fails_over_from_a_silent_server_or_times_out(start_server,
 
 @simulated
 async def test_slow_servers_get_more_time_in_each_round(start_server):
-    """Both servers need three times as long as the first attempt waits."""
+    """Attempts begin after 0, 1, 2, 4 and 6 s. The late response to the first one counts."""
+    open_calls = []
 
     def answer(call):
+        open_calls.append(sum(not each.is_over for server in servers for each in server.calls))
         if not call.is_over:
             call.answer(pb.LeaseLeasesResponse(leases=[{"ID": 7}]).SerializeToString())
 
     servers = await start_server(), await start_server()
     for server in servers:
         server.says("LeaseLeases", None)
-        server.admit = lambda call: asyncio.get_running_loop().call_later(3 * ATTEMPT_S, answer, call)
+        server.admit = lambda call: asyncio.get_running_loop().call_later(8 * ATTEMPT_S, answer, call)
     async with AsyncClient([server.endpoint for server in servers], timeout_s=20 * ATTEMPT_S) as kv:
         assert await kv.leases() == [7]
+    assert (sum(len(server.calls) for server in servers), open_calls) == (5, [OPEN_MAX])
 
 
 @simulated
@@ -93,17 +94,16 @@ async def test_close_fails_pending_and_later_calls(server):
         await ask(asked)
 
 
-@pytest.mark.slow
-async def test_an_answer_that_arrives_slowly_is_waited_for(server):
-    """The response takes several times as long as the time-out for a silent server."""
-    leases = pb.LeaseLeasesResponse(leases=[pb.LeaseStatus(ID=2**62 + each) for each in range(20_000)])
-    server.says("LeaseLeases", leases.SerializeToString())
-    with PortHolder() as holder:
-        (port,) = holder.take(1)
-        slow = Link(port, server.port, random.Random(1))
-        await slow.listen()
-        slow.ways[REVERSE].set({"bytes_per_s": 400_000})
-        endpoint, request = f"127.0.0.1:{port}", pb.LeaseLeasesRequest()
-        answer = await ask_one(endpoint, METHOD, request, pb.LeaseLeasesResponse, LONG_S, silence_s=0.2)
-        slow.refuse()
-    assert answer == leases
+@simulated
+async def test_a_response_that_keeps_arriving_is_not_requested_again(start_server):
+    one, two = await start_server(), await start_server()
+    one.says("LeaseLeases", None)
+    task = asyncio.create_task(ask(calls(one, two)))
+    await until(lambda: one.calls)
+    leases = pb.LeaseLeasesResponse(leases=[{"ID": 7}])
+    one.calls[0].send_first_head()
+    for byte in prefixed(leases.SerializeToString()):
+        await asyncio.sleep(ATTEMPT_S / 2)
+        one.calls[0].send_data(bytes([byte]))
+    assert await task == leases
+    assert not two.calls

@@ -1,14 +1,15 @@
 """All leases of a client are renewed on one stream, at any server that works."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
-from paxos_rsm import InvalidArgument, Unavailable
+from paxos_rsm import AsyncClient, InvalidArgument, Unavailable
 from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.transport.own_cluster import OwnCluster
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from tests.stage import simulated
+from tests.stage import settle, simulated, until
 
 pytestmark = simulated
 
@@ -72,3 +73,70 @@ async def test_a_server_of_another_cluster_does_not_say_that_a_lease_has_ended(s
     with pytest.raises(InvalidArgument, match="it is of cluster"):
         await stream.renew(7)
     await stream.close()
+
+
+async def connected(stream, servers):
+    """Returns the server that the stream uses, and the other one."""
+    await stream.renew(7)
+    return servers if servers[0].kept_alive else servers[::-1]
+
+
+def open_streams(*servers):
+    return [call for server in servers for call in server.calls if not call.is_over]
+
+
+async def test_a_late_response_counts_and_copies_are_bounded(stream, servers):
+    busy, other = await connected(stream, servers)
+    for server in servers:
+        server.hold()
+    renewal, counts = stream.renew(7), []
+    for _ in range(60):
+        await asyncio.sleep(0.5)
+        counts.append(len(open_streams(*servers)))
+    assert max(counts) == 5
+    busy.held[0]()  # only the original is answered
+    assert await renewal == 60
+    await settle()
+    assert open_streams(busy, other) == busy.calls[:1]
+
+
+async def test_the_stream_moves_to_the_server_that_answers_first(stream, servers):
+    frozen, other = await connected(stream, servers)
+    frozen.silent = True
+    await asyncio.wait_for(stream.renew(7), 1.3)
+    await asyncio.wait_for(stream.renew(8), 0.1)
+    assert (open_streams(frozen), other.kept_alive) == ([], [7, 8])
+
+
+async def test_a_dead_connection_to_the_only_server_is_replaced(kv, server):
+    async with kv.lease(3) as lease:
+        server.hold()
+        await until(lambda: server.held)
+        server.held = None  # drops the keep-alive
+        await asyncio.sleep(5)
+        assert lease.alive
+
+
+async def test_a_copy_ignores_a_server_of_another_cluster(stream, servers):
+    def as_stray(response):
+        response.header.cluster_id, response.TTL = 1, 0
+
+    busy, other = await connected(stream, servers)
+    other.edit = as_stray
+    busy.hold()
+    asyncio.get_running_loop().call_later(3, busy.release)
+    assert await stream.renew(7) == 60
+    assert other.kept_alive
+
+
+async def test_a_default_lock_survives_servers_that_answer_four_seconds_late(servers):
+    def begin(method, call):
+        method.begin(call)
+        if call.path.endswith("KeepAlive"):
+            call.on_message = partial(asyncio.get_running_loop().call_later, 4, call.on_message)
+
+    for server in servers:
+        server.begin = begin
+    async with AsyncClient([each.endpoint for each in servers]) as kv, kv.lock("job") as lock:
+        await asyncio.sleep(30)
+        assert lock.held
