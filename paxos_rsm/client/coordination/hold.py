@@ -28,6 +28,8 @@ from paxos_rsm.util.forks import reset_if_forked, set_inherited
 T = TypeVar("T")
 ErrorFor = Callable[[ClientError | None], ClientError | None]
 """Turns the failure of a release, if any, into the error to raise."""
+Observers = list[Callable[["HoldDriver"], None]]
+"""Functions that are called once with the hold."""
 
 log = logging.getLogger(__name__)
 
@@ -105,8 +107,12 @@ class HoldDriver:
         self._machine = HoldMachine(owns_lease=claim.lease is None)
         self.is_inherited = False
         """Whether this process is a fork of the holder. Then the hold counts as released, and ``lost`` is set."""
-        self.listed_in: list[dict[HoldDriver, None]] = []
+        self.listed_in: list[dict[HoldDriver, int]] = []
         """The sets from which the hold removes itself when it is released."""
+        self.on_admitted: Observers = []
+        self.on_lost: Observers = []
+        self.on_unlisted: Observers = []
+        self.has_exceeded_max_hold = False
         self.successor: HoldDriver | None = None
         """The next attempt of its owner, if this one was lost."""
         self.token = 0
@@ -213,6 +219,7 @@ class HoldDriver:
 
     def replace(self) -> None:
         """Ends a lost hold whose owner acquires again. A plain one stays listed, because its release may still come."""
+        self._notify(self.on_lost)  # the timer that reports the loss may be late
         listed_in, self.listed_in = ([], self.listed_in) if self.in_block else (self.listed_in, [])
         self.abandon()
         self.listed_in = listed_in
@@ -273,6 +280,7 @@ class HoldDriver:
     def _max_hold_expired(self) -> None:
         why = f"it was held for longer than max_hold_s={self.claim.max_hold_s:g}"
         log.warning("%s is lost: %s. Its work may still be running", self.claim, why)
+        self.has_exceeded_max_hold = True
         self.handle(Event.ABORT, LeaseLost(why))
 
     def report_overdue(self) -> None:
@@ -330,6 +338,10 @@ class HoldDriver:
                 case Action.REPORT_LOSS:
                     self._report_loss(error, logging.DEBUG if event is Event.ABORT else logging.WARNING)
 
+    def _notify(self, observers: Observers) -> None:
+        while observers:
+            observers.pop()(self)
+
     def _set_timer(self, seconds: float, call: Callable[[], None]) -> None:
         """Calls ``call`` after ``seconds``, unless the state changes first."""
         self._end_activity = self._acquisition.loop.call_later(seconds, call).cancel
@@ -347,6 +359,7 @@ class HoldDriver:
             self._set_timer(limit_s, self._max_hold_expired)
         self.token = self._key.entry.revision
         self.was_admitted = self._key.lease.protects = True
+        self._notify(self.on_admitted)
         self._acquisition.succeed(self.token)
 
     def _report_loss(self, error: ClientError | None, level: int) -> None:
@@ -355,6 +368,7 @@ class HoldDriver:
         self._set_timer(self._key.lease.ttl_s, partial(self.handle, Event.ABORT))
         self.loss = LeaseLost(f"{self.claim} is lost: {error}")
         self.ask_to_stop()
+        self._notify(self.on_lost)
         if self.claim.lease is None:  # the lease serves only this hold
             self._key.lease._lose(str(error), level)  # noqa: SLF001
 
@@ -376,5 +390,7 @@ class HoldDriver:
     def _detach(self) -> None:
         """Clears the hold's key and lease, and removes the hold from its owner's sets."""
         self.lease, self.key = None if self.is_inherited else self.claim.lease, b""
+        if self.listed_in:
+            self._notify(self.on_unlisted)
         while self.listed_in:
             del self.listed_in.pop()[self]

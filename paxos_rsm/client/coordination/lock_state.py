@@ -81,9 +81,10 @@ class ContenderState(abc.ABC):
     def refuse_second(self, hold: HoldDriver) -> None:
         """Raises InvalidArgument if an earlier hold of the caller is held or waits."""
         if hold.held or (hold.is_open and not hold.was_admitted):
+            advice = ". To hold or hand over several permits, make a new semaphore object for each"
             raise InvalidArgument(
                 f"{self.claim} is held or waited for by this object already, and it is not reentrant; "
-                "release it first"
+                f"release it first{advice if self.claim.admission.limit > 1 else ''}"
             )
 
 
@@ -203,7 +204,7 @@ class LockState(ContenderState):
     def release(self, caller: HoldCaller, wait_s: float | None, token: int | None) -> Awaitable[None] | None:
         """Releases the hold with ``token``, or else the caller's hold. Returns what to await, if anything."""
         if token is not None:
-            holds = self._holds.named(caller, token)
+            holds = self._holds.named(token)
         elif pinned := self._pinned():
             holds = None if pinned.is_released else [pinned]
         else:

@@ -4,10 +4,11 @@ A hold is ended only by its owner, and nothing is guessed:
 
 1. A block ends the hold that it began; see ``client/blocks.py``. If ``__exit__`` is called directly, it ends the
    caller's block. If the caller has none, no hold ends until all blocks have exited.
-2. ``release`` ends the hold with the given token, or else the caller's hold. A caller without one may mean a plain
-   ``acquire`` that it has inherited, or else any. It may also be late for a lost one. If it could mean several, none
-   ends until each has had a release. A caller may not release after a failed attempt, or after any attempt on an object
-   for which callers have competed.
+2. ``release`` ends the hold with the given token, or else the caller's hold. A task that was started after its parent's
+   latest ``acquire`` means that hold, if it is the parent's only live one. Any other caller may mean a plain
+   ``acquire`` that it has inherited, or else any. It may also be late for a lost one. If it could mean several, see
+   ``release_count.py``. A caller may not release after a failed attempt, or after any attempt on an object for which
+   callers have competed.
 
 Seeing ends nothing. A caller sees its own hold, or that of the task that started it, or else the oldest one.
 """
@@ -15,12 +16,12 @@ Seeing ends nothing. A caller sees its own hold, or that of the task that starte
 import asyncio
 import logging
 import threading
-from collections import OrderedDict
 from contextvars import ContextVar
 from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.release_count import CountedRelease, HoldSet, ReleaseCount, moments
 from paxos_rsm.errors import InvalidArgument
 
 ANCESTORS_MAX = 16
@@ -32,14 +33,6 @@ AMBIGUOUS = (
 )
 
 log = logging.getLogger(__name__)
-
-
-class HoldSet(OrderedDict[HoldDriver, None]):
-    """Holds that are not released, the oldest first. The event loop changes it, so threads iterate over a copy."""
-
-    def add(self, hold: HoldDriver) -> None:
-        self[hold] = None
-        hold.listed_in.append(self)
 
 
 class HoldCaller:
@@ -56,6 +49,8 @@ class HoldCaller:
 
 _lineage: ContextVar[tuple[HoldCaller, ...]] = ContextVar("paxos_rsm callers", default=())
 """The present caller, then those that started it. A blocking client copies the context to its event loop."""
+_attempted_at: ContextVar[dict[HoldCaller, int]] = ContextVar("paxos_rsm attempts")
+"""The moment of each of these callers' latest attempt. A task does not see those that follow its start."""
 
 
 def this_caller() -> HoldCaller:
@@ -70,11 +65,23 @@ def this_caller() -> HoldCaller:
     return lineage[0]
 
 
-class _Attempts(HoldSet):
+class _OpenHolds(HoldSet):
+    def __init__(self) -> None:
+        super().__init__()
+        self.plain, self.lost = HoldSet(), HoldSet()
+        """Those from a successful ``acquire`` outside a block, and the lost ones among them."""
+
+    @property
+    def live_count(self) -> int:
+        return len(self.plain) - len(self.lost)
+
+
+class _Attempts(_OpenHolds):
     """The open holds of one caller on one lock object."""
 
     last: HoldDriver | None = None
     """Its last attempt, which may have failed or never begun."""
+    last_at = 0
     blocks: tuple[Block, ...] = ()
     """Its blocks, the innermost last. Those that have ended are removed later."""
 
@@ -83,12 +90,11 @@ class HoldOwners:
     """Tracks which task or thread owns each hold of one lock object."""
 
     def __init__(self) -> None:
-        self._open = HoldSet()
+        self._open = _OpenHolds()
         self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
         self._seen: WeakKeyDictionary[HoldCaller, HoldDriver] = WeakKeyDictionary()
         """What callers without a hold were shown."""
-        self._counted: list[tuple[HoldCaller, set[HoldDriver]]] = []
-        """For each release without a token, its caller and the holds that it could mean."""
+        self._count = ReleaseCount()
         self._is_contended = False
 
     def note_attempt(self, caller: HoldCaller, hold: HoldDriver) -> None:
@@ -96,7 +102,9 @@ class HoldOwners:
         attempts = self._attempts.setdefault(caller, _Attempts())
         if attempts.last is not None and attempts.last.loss is not None:
             attempts.last.successor = hold
-        attempts.last = hold
+        attempts.last, attempts.last_at = hold, next(moments)
+        known = _attempted_at.get({}) | {caller: attempts.last_at}
+        _attempted_at.set({each: known.get(each, 0) for each in _lineage.get()})
         self._seen.pop(caller, None)
 
     def begin(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
@@ -104,7 +112,8 @@ class HoldOwners:
         attempts = self._attempts[caller]
         if len(attempts) > REPLACED_MAX and (oldest := next(iter(attempts))).is_released:
             oldest.abandon()
-        self._is_contended |= any(each not in attempts and not each.is_released for each in self._open)
+        if not self._is_contended and len(self._open) > len(attempts):
+            self._is_contended = any(each not in attempts and not each.is_released for each in self._open)
         attempts.add(hold)
         self._open.add(hold)
         blocks = attempts.blocks = tuple(each for each in attempts.blocks if each.caller is caller)
@@ -112,6 +121,10 @@ class HoldOwners:
             attempts.blocks += (block,)
         elif blocks and blocks[-1].hold.is_released:
             blocks[-1].hold, hold.in_block = hold, True  # the block has released its hold, and acquires again
+        elif not hold.in_block:
+            hold.on_admitted += attempts.plain.add, self._open.plain.add
+            hold.on_lost += attempts.lost.add, self._open.lost.add
+            hold.on_unlisted.append(self._count.cancel_refused)
 
     def of(self, caller: HoldCaller) -> list[HoldDriver]:
         """Returns the caller's open holds, oldest first."""
@@ -121,44 +134,54 @@ class HoldOwners:
         """Returns the attempts of the current caller, or else of its nearest ancestor that has any."""
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
-    def named(self, caller: HoldCaller, token: int) -> list[HoldDriver] | None:
-        """Returns the hold with this token. If the caller has tried to release it without, that no longer counts."""
-        hold = next((each for each in self._open if each.was_admitted and each.token == token), None)
-        self._counted = [(who, meant) for who, meant in self._counted if who != caller or hold not in meant]
-        return None if hold is None else [hold]
+    def named(self, token: int) -> list[HoldDriver] | None:
+        """Returns the hold with this token."""
+        return next(([each] for each in self._open if each.token == token and each.was_admitted), None)
 
     def to_release(self, caller: HoldCaller) -> list[HoldDriver] | None:
         """Returns the holds that a release without a token ends now, or None if the caller may not release."""
-        if not (meant := self._meant_by(caller)):
+        count, (sets, is_refused) = self._count, self._meant_by(caller)
+        if (first := next(iter(sets[0]), None)) is None:
             return None
-        self._counted = [(who, holds) for who, holds in self._counted if self._open.keys() & holds]
-        self._counted.append((caller, set(meant)))
-        possible = self._open.keys() & set[HoldDriver]().union(*(holds for _, holds in self._counted))
-        if len(self._counted) >= len(possible):
-            return sorted(possible, key=lambda each: (each.held, each.token))
-        if len(meant) == 1:
-            return meant
-        if any(each.held for each in meant) and not all(each.held for each in meant):
+        release = CountedRelease(sets, next(moments))
+        if len(sets[0]) == 1 and not is_refused:
+            count.cancel_refused(first)
+            return (count.completed_by(release) if count.accepted and not count.refused else []) or [first]
+        if ended := count.completed_by(release):
+            return ended
+        if is_refused:
+            count.refused.append(release)
             raise InvalidArgument(
-                f"this release could mean a lost hold of {meant[0].claim} or a live one, so the lock stays held "
+                f"this release could mean a lost hold of {first.claim} or a live one, so the lock stays held "
                 "until each has had a release; call release(token=...) with the result of acquire()"
             )
-        log.warning(AMBIGUOUS, meant[0].claim)
+        count.accepted.append(release)
+        log.warning(AMBIGUOUS, first.claim)
         return []
 
-    def _meant_by(self, caller: HoldCaller) -> list[HoldDriver]:
-        """Returns the holds that a release without a token could mean."""
-        if own := [each for each in self.of(caller) if each.was_admitted]:
-            return own[-1:]
-        plain = filter(is_plain, self._open)
-        if (attempts := self.inherited()) is None:
-            return list(plain)
-        inherited = [] if caller in self._attempts else list(filter(is_plain, attempts))
-        if any(each.held for each in inherited):
-            return [each for each in plain if each in attempts or not each.held]
-        if inherited or self._is_contended or not (attempts.last and attempts.last.was_admitted):
-            return inherited
-        return list(plain)
+    def _meant_by(self, caller: HoldCaller) -> tuple[list[HoldSet], bool]:
+        """Returns the holds that a release without a token could mean, and whether some are lost and some live."""
+        if own := self._own_hold(caller):
+            return [HoldSet({own: 0})], False
+        holds = self._open
+        if (attempts := self.inherited()) is not None:
+            if caller not in self._attempts and attempts.plain:
+                holds = attempts
+            elif self._is_contended or not (attempts.last and attempts.last.was_admitted):
+                return [HoldSet()], False
+        if holds.live_count and self._open.lost:
+            return [holds.plain, self._open.lost], True
+        return [holds.plain], False
+
+    def _own_hold(self, caller: HoldCaller) -> HoldDriver | None:
+        """Returns the caller's latest hold, or the only live hold of a parent that has started it since."""
+        if (own := self._attempts.get(caller)) is not None:
+            return next((each for each in reversed(own) if each.was_admitted and not each.is_released), None)
+        if (parent := next((each for each in _lineage.get() if each in self._attempts), None)) is None:
+            return None
+        holds = self._attempts[parent]
+        is_only = holds.live_count == 1 and holds.last in holds.plain and holds.last not in holds.lost
+        return holds.last if is_only and _attempted_at.get({}).get(parent, 0) >= holds.last_at else None
 
     def shown(self) -> HoldDriver | None:
         """Returns the hold that the caller sees: its own, the one it saw last, or the oldest. It may have ended."""

@@ -387,6 +387,7 @@ class Callers:
     def is_admitted(self, who):
         last = self.last[who]
         last.hold._machine.state, last.hold.was_admitted = State.HELD, True
+        last.hold._notify(last.hold.on_admitted)
         if last.block:
             self.targets.setdefault(last, (self.lock.entered(last.block), last.hold))
 
@@ -400,6 +401,7 @@ class Callers:
     def loses(self, who):
         hold = self.last[who].hold
         hold._machine.state, hold.loss = State.LOST, LeaseLost("expired")
+        hold._notify(hold.on_lost)
 
     def releases(self, who):
         last = self.last.get(who)
@@ -481,7 +483,8 @@ class HandOvers:
 
     def __init__(self, claim):
         self.lock, self.contexts = OfflineLock(claim, False, None, "me"), [Context(), Context()]
-        self.holds, self.working = [], {}
+        self.holds, self.working, self.lost = [], {}, set()
+        self.refusals = self.cancelled = 0
 
     def moves(self):
         busy = {who for who, hold in self.holds if hold.held}
@@ -496,27 +499,42 @@ class HandOvers:
         caller, hold = self.contexts[who].run(self.lock.attempt)
         self.lock.begin(caller, hold)
         hold._machine.state, hold.was_admitted, hold.token = State.HELD, True, len(self.holds) + 1
-        self.working[len(self.holds)] = caller
+        hold._notify(hold.on_admitted)
+        self.working[len(self.holds)] = caller, self.contexts[who].copy()
         self.holds.append((who, hold))
 
     def loses(self, index):
         _, hold = self.holds[index]
+        self.lost.add(hold)
         hold._machine.state, hold.loss = State.LOST, LeaseLost("expired")
+        hold._notify(hold.on_lost)
 
     def ends(self, index, way):
-        (_, hold), parent, context = self.holds[index], self.working.pop(index), Context()
+        (_, hold), (parent, context) = self.holds[index], self.working.pop(index)
         context.run(_lineage.set, (HoldCaller("job"), parent) if way == "child" else ())
         if way == "token":
             others = {each for _, each in self.holds if each.held} - {hold}
             self.lock.release(context.run(this_caller), None, hold.token)
             assert {each for _, each in self.holds if each.held} == others, "rule 1: a token is not exact"
         else:
-            assert context.run(is_counted, self.lock), "rule 1: a hand-over is refused"
+            try:
+                context.run(lambda: self.lock.release(this_caller(), None, None))
+            except InvalidArgument as error:
+                if "lost hold" not in str(error):
+                    raise AssertionError("rule 1: a hand-over is refused") from error
+                self.refusals += 1
+        if way != "stranger" and hold not in self.unreleased():
+            self.cancelled = self.refusals  # these jobs may have to release again, by token
         for number, (_, each) in enumerate(self.holds):
-            assert number not in self.working or each.held or each.loss, "a working job's hold has ended"
-            assert self.working or way == "token" or each.is_released, (
-                "rule 2: a hold stays after all releases"
+            assert number not in self.working or each.held or each in self.lost, (
+                "a working job's hold has ended"
             )
+        assert self.working or way == "token" or self.cancelled or not self.unreleased(), (
+            "rule 2: a hold stays after all releases"
+        )
+
+    def unreleased(self):
+        return {hold for _, hold in self.holds if hold.listed_in}
 
 
 def explore_hand_overs():
@@ -544,7 +562,7 @@ def test_no_interleaving_of_hand_overs_and_losses_ends_the_wrong_hold():
 MACHINE = "client.coordination.hold_machine:HoldMachine._transition"
 RULE = "locking.admission:Admission.admitted"
 RELEASE = "client.coordination.owners:HoldOwners.to_release"
-PLAIN = "client.coordination.owners:is_plain"
+PLAIN = "client.coordination.owners:HoldOwners.begin"
 REPLACE = "client.coordination.hold:HoldDriver.replace"
 EXIT = "client.coordination.owners:OpenBlocks.remove"
 BUGS = [
@@ -557,8 +575,8 @@ BUGS = [
     ("stuck", MACHINE, "return State.PAUSED, Action.PAUSE", "return (State.PAUSED,)"),
     ("too many holders", RULE, "islice(front, self.limit)", "islice(front, self.limit + 1)"),
     ("too many holders", RULE, "takewhile(", "filter("),
-    ("another caller's hold", PLAIN, "hold.was_admitted and not hold.in_block", "hold.was_admitted"),
-    ("another caller's hold", RELEASE, "len(self._counted) >= len(possible)", "True"),
+    ("another caller's hold", PLAIN, "attempts.blocks += (block,)", "hold.on_admitted.append(self._open.plain.add)"),
+    ("another caller's hold", RELEASE, "ended := count.completed_by(release)", "ended := list(sets[0])"),
     ("working job", REPLACE, "if self.in_block", "if True"),
     ("another caller's hold", EXIT, "self._unknown_exits >= len(others)", "True"),
 ]  # fmt: skip

@@ -13,6 +13,7 @@ import pytest
 
 from paxos_rsm import Busy, Client, InvalidArgument, LeaseLost
 from paxos_rsm.client.coordination import owners
+from paxos_rsm.client.coordination.hold import HoldDriver
 from tests.stage import settle, simulated
 from tests.unit.client.test_blocking import run
 from tests.unit.client.test_client import in_thread
@@ -458,16 +459,18 @@ async def lost_and_live(kv, lock):
 
 
 @simulated
-@pytest.mark.parametrize("start", [asyncio.create_task, in_other_task])
 @pytest.mark.parametrize("is_writer", [False, True])
-async def test_a_release_that_may_be_late_raises_and_counts(kv, stage, start, is_writer):
+async def test_a_release_that_may_be_late_raises_and_counts(kv, stage, is_writer):
     lock = kv.read_write_lock("l").write() if is_writer else kv.lock("l")
     for _ in range(2):
         await lost_and_live(kv, lock)
         with pytest.raises(InvalidArgument, match="token="):
-            await start(lock.release())
+            await in_other_task(lock.release())
         assert lock.held
-        await start(lock.release())
+        lost = lock.lost
+        await in_other_task(lock.release())
+        assert lost.is_set()
+        assert lock.lost is lost
         assert not keys(stage)
 
 
@@ -491,10 +494,10 @@ async def test_a_release_that_is_retried_with_its_token_counts_once(kv):
         await lock.release(token=live)
 
     _, live = await lost_and_live(kv, lock := kv.lock("l"))
-    await asyncio.create_task(job())
+    await in_other_task(job())
     await lock.acquire()
     with pytest.raises(InvalidArgument, match="token="):
-        await asyncio.create_task(lock.release())
+        await in_other_task(lock.release())
     assert lock.held
 
 
@@ -569,3 +572,108 @@ async def test_an_overdue_job_abandons_its_lost_hold_and_not_the_next_attempt(kv
     async with lock:
         await overdue
         assert lock.held
+
+
+async def token_from(lock):
+    """Acquires as the task that runs this coroutine."""
+    return await lock.acquire()
+
+
+@simulated
+@pytest.mark.parametrize("way", ["owner", "child", "token", "stack"])
+async def test_the_release_of_a_lost_hold_cancels_the_refused_release(kv, stage, way):
+    semaphore = kv.semaphore("s", 2)
+    token = await semaphore.acquire()
+    await kv.delete(semaphore.key)
+    await semaphore.lost.wait()
+    await in_other_task(token_from(semaphore))
+    with pytest.raises(InvalidArgument, match="token="):
+        await in_other_task(semaphore.release())
+    await {
+        "owner": semaphore.release,
+        "child": lambda: asyncio.create_task(semaphore.release()),
+        "token": lambda: semaphore.release(token=token),
+        "stack": lambda: semaphore.__aexit__(None, None, None),
+    }[way]()
+    assert len(keys(stage)) == 1
+
+    await in_other_task(token_from(semaphore))
+    await in_other_task(semaphore.release())
+    assert len(keys(stage)) == 2, "one release is not enough for two holds"
+
+
+@simulated
+async def test_a_release_that_returned_keeps_counting(kv, stage):
+    await (semaphore := kv.semaphore("s", 2)).acquire()
+    await in_other_task(token_from(semaphore))
+    await in_other_task(semaphore.release())
+    assert len(keys(stage)) == 2
+    await semaphore.release()
+    assert not keys(stage)
+
+
+@simulated
+async def test_a_surplus_release_does_not_count_for_later_holds(kv, stage):
+    semaphore = kv.semaphore("s", 2)
+    for _ in range(2):
+        tokens = await asyncio.gather(token_from(semaphore), token_from(semaphore))
+        await semaphore.release()
+        assert len(keys(stage)) == 2
+        for token in tokens:
+            await semaphore.release(token=token)
+
+
+@simulated
+@pytest.mark.parametrize("wrap", [asyncio.shield, partial(asyncio.wait_for, timeout=5)])
+@pytest.mark.parametrize("is_writer", [False, True])
+async def test_a_task_started_after_the_latest_acquire_releases_that_hold(kv, stage, wrap, is_writer):
+    lock = kv.read_write_lock("l").write() if is_writer else kv.lock("l")
+    await lost_and_live(kv, lock)
+    await wrap(lock.release())
+    assert not keys(stage)
+
+
+@simulated
+async def test_a_task_started_earlier_cannot_release_the_latest_hold_even_through_a_new_task(kv):
+    async def job():
+        await is_next.wait()
+        async with kv.lock("other"):
+            await asyncio.shield(lock.release())
+
+    lock, is_next = kv.lock("l"), asyncio.Event()
+    await lock.acquire()
+    overdue = asyncio.create_task(job())
+    await kv.delete(lock.key)
+    await lock.lost.wait()
+    await lock.acquire()
+    is_next.set()
+    with pytest.raises(InvalidArgument, match="token="):
+        await overdue
+    assert lock.held
+
+
+@simulated
+@pytest.mark.slow
+@pytest.mark.parametrize("is_parent", [False, True])
+async def test_releases_without_tokens_take_linear_work(kv, stage, monkeypatch, is_parent):
+    async def lookups_for(count):
+        semaphore = kv.semaphore("s", count)
+        await asyncio.gather(
+            *(semaphore.acquire() if is_parent else token_from(semaphore) for _ in range(count))
+        )
+        lookups.clear()
+        await asyncio.gather(*(semaphore.release() for _ in range(count)))
+        assert not keys(stage)
+        return len(lookups)
+
+    lookups = []
+    monkeypatch.setattr(HoldDriver, "__hash__", lambda hold: lookups.append(1) or object.__hash__(hold))
+    assert await lookups_for(40) < 5 * await lookups_for(10)
+
+
+@simulated
+async def test_the_refusal_of_a_second_permit_names_the_way_to_get_it(kv):
+    await (semaphore := kv.semaphore("s", 2)).acquire()
+    with pytest.raises(InvalidArgument, match="new semaphore object"):
+        await semaphore.acquire()
+    assert await kv.semaphore("s", 2).acquire()
