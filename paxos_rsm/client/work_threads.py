@@ -41,8 +41,10 @@ class ThreadRunner(Runner):
         hold, loop = Hold(self.background, lock), asyncio.get_running_loop()
 
         def report(error: BaseException | None) -> None:
-            with suppress(RuntimeError):  # the client was closed after grace_s
+            try:
                 loop.call_soon_threadsafe(ended, error)
+            except RuntimeError:  # the client was closed after grace_s
+                self._log_late(error)
 
         def call() -> None:
             _current.runner, error = self, None

@@ -159,6 +159,13 @@ async def clock_ms(client: RecipeClient, *, median: bool = False) -> int:
     return statistics.median_low(server.at_ms for server in overview.servers if server.at_ms)
 
 
+def _warn_of_repeat(lock: HoldDriver) -> None:
+    if lock.has_exceeded_max_hold:
+        log.warning(
+            "the overdue run of %s may be repeated; raise max_hold_s, or pass repeat=False", lock.claim
+        )
+
+
 async def follow(timetable: Timetable, runner: Runner) -> None:
     """Runs ``work`` whenever a run is due and this process is the first to get the lock."""
 
@@ -169,6 +176,8 @@ async def follow(timetable: Timetable, runner: Runner) -> None:
         async with runner.lock(runner.name) as lock:
             if (run := await timetable.begin(lock)) is None:
                 return True
+            if run.state is not RunState.DONE:
+                lock.on_lost.append(_warn_of_repeat)
             interval_s = (timetable.interval_at(run.at_ms)[1] - run.at_ms) / 1000
             if finished := await runner.work(lock, run.at_ms / 1000, interval_s=interval_s):
                 await runner.retry(partial(timetable.finish, run))

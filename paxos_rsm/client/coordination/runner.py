@@ -201,6 +201,10 @@ class Runner:
                 if lock.lease is not None:
                     lock.lease.forget()
 
+    def _log_late(self, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, asyncio.CancelledError):
+            log.warning("the abandoned work of %s failed: %r", self._label, error, exc_info=error)
+
     @asynccontextmanager
     async def lock(self, name: bytes, lease: AsyncLease | None = None) -> AsyncIterator[HoldDriver]:
         """Holds the lock ``name`` during the block, with ``lease`` or a new one."""
@@ -226,7 +230,9 @@ class Runner:
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[BaseException | None] = loop.create_future()
         stop_work = self._start(
-            arguments, lock, lambda error: None if outcome.done() else outcome.set_result(error)
+            arguments,
+            lock,
+            lambda error: self._log_late(error) if outcome.done() else outcome.set_result(error),
         )
         self._running[outcome] = lock
         lost: asyncio.Task[Any] = asyncio.create_task(lock.lost.wait())

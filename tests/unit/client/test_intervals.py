@@ -274,3 +274,24 @@ async def test_without_repeat_a_run_that_exceeds_max_hold_starts_once(fleet):
     fleet.start("a", "run_every", 5, max_hold_s=1, repeat=False)
     await until(lambda: len(fleet.runs) == 2)
     assert times(fleet) == [0, 5]
+
+
+@each_schedule
+@pytest.mark.parametrize("repeat", [False, True])
+async def test_an_overdue_run_warns_if_it_may_be_repeated(fleet, caplog, call, repeat):
+    fleet.start("a", *call, max_hold_s=1, repeat=repeat)
+    await until(lambda: len(fleet.runs) == 2)
+    assert ("repeat=False" in caplog.text) == repeat
+
+
+async def test_the_late_exception_of_an_abandoned_run_is_logged(kv, caplog):
+    async def work(*_):
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(HOUR)
+        await asyncio.sleep(3)
+        raise KeyError("too late")
+
+    call = asyncio.create_task(kv.run_every("job", HOUR, work, max_hold_s=1, grace_s=1, repeat=False))
+    await until(lambda: "too late" in caplog.text)
+    assert call.cancel()
+    await asyncio.wait([call])

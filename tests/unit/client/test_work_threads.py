@@ -236,3 +236,20 @@ async def test_work_that_would_wait_for_its_own_lock_is_refused(server):
             client.run_as_leader("job", client.lock("job")(lambda lock: None))
 
     await run(server, program)
+
+
+async def test_an_exception_after_the_client_has_closed_is_logged(server, caplog):
+    def program(client):
+        def work(_):
+            threads.append(threading.current_thread())
+            client.close()
+            is_closed.wait(LONG_S)
+            raise KeyError("too late")
+
+        threads, is_closed = [], threading.Event()
+        client.run_as_leader("job", work, grace_s=0)
+        is_closed.set()
+        threads[0].join()
+
+    await run(server, program)
+    assert "too late" in caplog.text
