@@ -52,10 +52,11 @@ class WatchEvent:
 class Subscription:
     """The client's state of one watch. The stream fills its buffer, and an AsyncWatch empties it."""
 
-    def __init__(self, request: pb.WatchCreateRequest, strip: int = 0) -> None:
+    def __init__(self, request: pb.WatchCreateRequest, strip: int = 0, *, needs_age: bool = False) -> None:
         """``request`` creates the watch. ``strip`` is the length of the prefix to remove from keys."""
         self._request = request
         self._strip = strip
+        self.needs_age = needs_age
         self.events_max = EVENTS_MAX
         self.bytes_max = BYTES_MAX
         self.next_revision = request.start_revision
@@ -63,7 +64,9 @@ class Subscription:
         self.seen_revision = 0
         """Highest revision of the store that a server has named."""
         self.confirmed_at = -math.inf
-        """Time of ``steady_s`` at which its server had no further events for it."""
+        """Time of ``steady_s`` at which its server had no further events for it. Requires ``needs_age``."""
+        self.unapplied_since = math.inf
+        """``confirmed_at`` before the oldest event that is not applied yet. A consumer that needs it resets it."""
         self.ended = False
         self.error: ClientError | None = None
         """Why the watch has ended. Raised when the buffer is empty."""
@@ -142,6 +145,7 @@ class Subscription:
         return WatchEvent(kind, kv, kv.mod_revision, previous)
 
     def _put(self, event: WatchEvent, size_bytes: int) -> None:
+        self.unapplied_since = min(self.unapplied_since, self.confirmed_at)
         self._buffer.append((event, size_bytes))
         self._buffered_bytes += size_bytes
 

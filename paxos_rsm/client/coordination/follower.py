@@ -89,7 +89,8 @@ class Follower(Generic[E]):
     def age_s(self) -> float:
         """Seconds since a server last confirmed the copy."""
         watch = self._watch
-        return steady_s() - (self._read_at if watch is None else max(self._read_at, watch.confirmed_at))
+        confirmed_at = -math.inf if watch is None else min(watch.confirmed_at, watch.unapplied_since)
+        return steady_s() - max(self._read_at, confirmed_at)
 
     async def start(self, timeout_s: float | None, wait: bool = True) -> None:
         """Follows the keys until :meth:`stop` or the client's end. With ``wait``, first reads them or raises."""
@@ -198,8 +199,9 @@ class Follower(Generic[E]):
                 entries[name] = entry
         if restores != self._current_restores:
             return await self._read(timeout_s)  # some pages may be from before a restore
+        self._publish(entries, scan.revision)
         self._restores, self._read_at, self._is_inherited = restores, asked_at, False
-        return self._publish(entries, scan.revision)
+        return None
 
     async def _apply_changes(self) -> NoReturn:
         """Watches the prefix from the revision of the copy, and applies the events until an error occurs."""
@@ -207,10 +209,11 @@ class Follower(Generic[E]):
         key, end = client.namespace.bounds(range_bounds(None, None, self._prefix) or ALL_KEYS)
         request = WatchCreateRequest(key=key, range_end=end, progress_notify=True, fragment=True)
         request.start_revision = self.copy[1] + 1
-        stream, self._watch = client.core.watches, Subscription(request, client.namespace.length)
-        async with AsyncWatch(stream, self._watch, math.inf) as watch:
+        self._watch = subscription = Subscription(request, client.namespace.length, needs_age=True)
+        async with AsyncWatch(client.core.watches, subscription, math.inf) as watch:
             while self._restores == self._current_restores:
                 self._apply(await watch.next_batch(sys.maxsize))  # the buffer has only whole revisions
+                subscription.unapplied_since = math.inf
         raise Compacted("a restored cluster has replaced the one that was read")
 
     def _apply(self, events: list[WatchEvent]) -> None:

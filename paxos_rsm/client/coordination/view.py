@@ -134,7 +134,7 @@ class _LiveMapping(Mapping[str, T]):
 
     @property
     def age_s(self) -> float:
-        """Seconds since a server last confirmed the values. Under two seconds, except during an outage."""
+        """Seconds since a server last confirmed the values. Under two seconds, except during an outage or a backlog."""
         self.snapshot()
         return self._follower.age_s
 

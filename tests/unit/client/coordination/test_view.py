@@ -123,6 +123,33 @@ async def test_the_age_stays_low_while_other_watches_are_busy(kv):
             assert view.age_s < 2
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("compacts", [False, True])
+async def test_the_age_includes_the_time_that_responses_are_queued(kv, compacts):
+    """The client takes only two responses per second. A compaction makes the server report progress unasked."""
+    loop, stream, queued = asyncio.get_running_loop(), kv._core.watches, []
+    await kv.put("f/n", "0")
+    view, replaced_at = await kv.view("f/"), []
+    await asyncio.sleep(2)
+    take, stream._take = stream._take, queued.append
+    for number in range(1, 40):
+        revision = (await kv.put("f/n", str(number))).revision
+        replaced_at.append(loop.time())
+        if compacts:
+            await kv.compact(revision)
+        await asyncio.sleep(0.5)
+        assert view.age_s >= loop.time() - replaced_at[int(view["n"])]
+        take(queued.pop(0))
+    assert view.age_s > 5
+
+    stream._take = take
+    for each in queued:
+        take(each)
+    assert view.age_s > 5, "the view has not applied them yet"
+    await settle()
+    assert view.age_s < 2
+
+
 async def test_without_a_server_there_is_no_view(kv, server):
     await server.stop()
     with pytest.raises(Unavailable):
