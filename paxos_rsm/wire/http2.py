@@ -100,6 +100,7 @@ class Connection(SendingHalf):
     """Why the connection ended: a violation of the protocol, or a reason from the peer."""
     is_mismatch: bool = False
     """Whether it ended because the two ends cannot agree on TLS."""
+    has_peer_settings: bool = False
     peer_streams_max: int = ID_MAX
     """Number of calls that the server accepts at once."""
     strikes: int = 0
@@ -263,7 +264,7 @@ class Connection(SendingHalf):
         if kind == SETTINGS:
             if flags & ACK:
                 raise _ConnectionError("the first frame acknowledges settings")
-            self._expected = None
+            self._expected, self.has_peer_settings = None, True
 
     # ---- frames of streams ---------------------------------------------------------------------------------
 
