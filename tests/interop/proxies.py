@@ -1,5 +1,6 @@
-"""Runs nginx, HAProxy and Caddy in front of a port with TLS, with limits that are high enough for the cases."""
+"""Runs nginx, HAProxy and Caddy in front of a port with TLS, with the manual's settings and higher limits."""
 
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -9,6 +10,8 @@ from tests.interop.processes import running, wait_for_port
 from tests.interop.programs import command
 
 __all__ = ["PROXIES", "proxy_to"]
+
+MANUAL = Path(__file__).parents[2] / "docs/operate/tls.md"
 
 NGINX = """
 daemon off;
@@ -28,13 +31,10 @@ http {{
         listen 127.0.0.1:{port} http2;
         # By default nginx ends a connection after 1,000 requests. Debian's grpc-go fails calls that begin then.
         keepalive_requests 100000;
-        # Messages of 16 MB and metadata of 60 KB.
-        client_max_body_size 0;
+        # Metadata of 60 KB.
         large_client_header_buffers 4 128k;
         grpc_buffer_size 128k;
-        location / {{ grpc_pass grpcs://servers; }}
-        grpc_ssl_trusted_certificate {ca};
-        grpc_ssl_verify on;
+        location / {{ {directives}; }}
         grpc_ssl_name localhost;
     }}
 }}
@@ -45,13 +45,13 @@ global
     # Metadata of 60 KB.
     tune.bufsize 131072
 defaults
-    mode http
+    {settings[0]}
     timeout connect 5s
     timeout client 60s
     timeout server 60s
 listen servers
     bind 127.0.0.1:{port} proto h2
-    server ours 127.0.0.1:{target} ssl ca-file {ca} verifyhost localhost alpn h2,http/1.1
+    {settings[1]}
 """
 
 CADDY = """
@@ -63,9 +63,9 @@ CADDY = """
     }}
 }}
 http://127.0.0.1:{port} {{
-    reverse_proxy https://localhost:{target} {{
-        transport http {{
-            tls_trusted_ca_certs {ca}
+    {settings[0]} {{
+        {settings[2]} {{
+            {settings[1]}
         }}
     }}
 }}
@@ -79,6 +79,14 @@ PROXIES = {
 """The configuration of each proxy, and its arguments before the name of the configuration."""
 
 
+def documented_settings(name, target, ca):
+    """Returns the settings in the manual's row for a proxy, adapted to the port ``target`` and the file ``ca``."""
+    (row,) = re.findall(rf"(?im)^\| {name}\b.*", MANUAL.read_text())
+    address = {"nginx": "servers", "haproxy": f"127.0.0.1:{target}", "caddy": f"localhost:{target}"}[name]
+    row = row.replace("db1:2379", address).replace("db1", "localhost").replace("ca.crt", str(ca))
+    return re.findall("`(.*?)`", row)
+
+
 @asynccontextmanager
 async def proxy_to(name: str, target: int, ca: Path, folder: Path) -> AsyncIterator[int]:
     """Starts a proxy without TLS for the port ``target``, which has a certificate from ``ca`` for localhost.
@@ -90,7 +98,12 @@ async def proxy_to(name: str, target: int, ca: Path, folder: Path) -> AsyncItera
         (port,) = ports.take(1)
         template, *arguments = PROXIES[name]
         configuration = folder / f"{name}.conf"
-        configuration.write_text(template.format(folder=folder, port=port, target=target, ca=ca))
+        settings = documented_settings(name, target, ca)
+        configuration.write_text(
+            template.format(
+                folder=folder, port=port, target=target, settings=settings, directives="; ".join(settings)
+            )
+        )
         arguments = [each.format(folder=folder) for each in arguments]
         # Caddy writes below this directory.
         environment = {"HOME": str(folder)}
