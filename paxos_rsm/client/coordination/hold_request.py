@@ -10,6 +10,7 @@ from paxos_rsm.errors import Busy, InvalidArgument
 from paxos_rsm.locking.admission import FIRST, READING, Admission, unmarked
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait, is_seconds
+from paxos_rsm.util.printable import printable
 from paxos_rsm.util.process import process_name
 
 
@@ -44,7 +45,7 @@ class HoldRequest:
     def busy(self, value: bytes, waited_s: float = 0) -> Busy:
         """Returns the error for a caller that is kept out by the holder whose key has ``value``."""
         owner = unmarked(value)[0].decode(errors="replace")
-        by = f"somebody else ({owner})" if owner else "somebody else"
+        by = f"somebody else ({printable(owner)})" if owner else "somebody else"
         text = f"is still held by {by} after {waited_s:g} s" if waited_s else f"is held by {by}"
         return Busy(f"{self} {text}", self.name.decode(errors="replace"), owner)
 
