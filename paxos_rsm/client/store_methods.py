@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Coroutine, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -49,6 +50,7 @@ class StoreMethods(ClientBase):
         value: StrOrBytes = b"",
         *,
         lease: LeaseRef = 0,
+        ttl_s: int | None = None,
         prev_kv: bool = False,
         ignore_value: bool = False,
         ignore_lease: bool = False,
@@ -63,13 +65,27 @@ class StoreMethods(ClientBase):
         The key is attached to ``lease`` and deleted when the lease ends. Without ``lease``, the key is detached from
         its old lease. ``ignore_value`` keeps the current value, and ``ignore_lease`` keeps the current lease. Raises
         LeaseNotFound if the lease does not exist, and InvalidArgument if either option is used on a missing key.
+
+        With ``ttl_s``, the key expires after that many whole seconds. The call grants a new lease, which is never
+        renewed or revoked and outlives the client. ``timeout_s`` covers both steps. ``ttl_s`` cannot be combined with
+        ``lease`` or ``ignore_lease``. For heartbeats, use :meth:`lease` instead.
         """
-        if lease != 0 or prev_kv or ignore_value or ignore_lease:
+        timeout = self._timeout(timeout_s)
+        if lease != 0 or prev_kv or ignore_value or ignore_lease or ttl_s is not None:
             request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)
+            if ttl_s is not None:
+                if request.lease or request.ignore_lease:
+                    raise InvalidArgument(
+                        "ttl_s grants a new lease; do not give lease or ignore_lease with it"
+                    )
+                loop = asyncio.get_running_loop()
+                deadline = loop.time() + timeout
+                request.lease = (await self.grant(ttl_s, timeout_s=timeout)).id
+                timeout = deadline - loop.time()
             command = kv_pb2.KvCommand(put=request).SerializeToString()
         else:
             command = put_command(self._key(key), to_bytes(value, "a value"))
-        raw = await self._session.submit(command, self._timeout(timeout_s))
+        raw = await self._session.submit(command, timeout)
         return put_of(open_result(raw, "put").put, self._strip)
 
     async def get(

@@ -146,6 +146,7 @@ ROWS = {
     # Exceptions, by method.
     **{f"Client.{each} lease": row(None, 7, "lease") for each in (*LOCKS, "election")},
     **{f"{each} timeout_s": WAIT for each in (*(f"Client.{lock}" for lock in LOCKS), *WAITING)},
+    "Client.put ttl_s": row(None, 0, -1, *NO_NUMBER),
     "Client.semaphore limit": COUNT,
     "Client.group member": row("w1", "", 1, ["w1"]),
     "Client.view prefix": TEXT,

@@ -13,6 +13,7 @@ from paxos_rsm import (
     LeaseLost,
     OutOfRange,
     TimeToLive,
+    UnknownOutcome,
 )
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.locking import lease_ids
@@ -194,3 +195,33 @@ async def test_low_level_calls_grant_renew_inspect_and_revoke_leases(kv, server)
     assert [each.key for each in await kv.range(prefix="")] == [b"b"]
     with pytest.raises(InvalidArgument, match="a lease is"):
         await kv.revoke("5")
+
+
+async def test_a_key_with_a_ttl_outlives_its_client_and_then_expires(server, kv):
+    async with AsyncClient(server.endpoint) as writer:
+        await writer.namespace("app/").put("k", "v", ttl_s=30)
+    await kv.put("own", "v", ttl_s=30)
+    await asyncio.sleep(29)
+    assert [each.key for each in await kv.range()] == [b"app/k", b"own"]
+    await asyncio.sleep(3)
+    assert not await kv.range()
+
+
+async def test_an_invalid_put_with_a_ttl_grants_no_lease(kv):
+    for more in ({"lease": 7}, {"ignore_lease": True}, {"ttl_s": 0}, {"ttl_s": 1.5}, {"value": 1}):
+        with pytest.raises(InvalidArgument, match=next(iter(more))):
+            await kv.put("k", **{"ttl_s": 30, **more})
+    assert await kv.leases() == []
+
+
+async def test_one_timeout_covers_the_grant_and_the_put(server, kv):
+    await kv.put("k", "opens the session")
+    loop = asyncio.get_running_loop()
+    server.hold()
+    loop.call_later(0.6, lambda: (server.release(), server.hold()))
+    began = loop.time()
+    with pytest.raises(UnknownOutcome):
+        await kv.put("k", "v", ttl_s=30, timeout_s=1)
+    assert loop.time() - began == pytest.approx(1, abs=0.1), "simulated seconds"
+    assert requests(server, "put")[-1].put.lease
+    server.release()
