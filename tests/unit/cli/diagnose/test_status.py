@@ -134,3 +134,13 @@ def test_watch_repeats_it_until_it_is_interrupted(nobody, monkeypatch):
     result = run("status", "--watch", "-w", "simple", "--endpoints", nobody)
     assert (result.exit_code, result.stdout) == (0, f"? {nobody} unreachable: connection refused\n" * 2)
     assert result.stderr.count("Error: no server answers") == 2
+
+
+def test_every_format_shows_that_the_store_is_full(start):
+    (server,) = start(1, quota_backend_bytes=2**20)
+    asyncio.run(asyncio.sleep(2))  # the leader logs its quota
+    assert "NOSPACE" not in run("status").output
+    server.put(b"k", bytes(2**20))
+    assert shown("status")[0]["alarms"] == ["NOSPACE"]
+    for form in ("table", "simple", "fields"):
+        assert "NOSPACE" in run("status", "-w", form).stdout
