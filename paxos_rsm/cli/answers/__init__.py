@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from paxos_rsm.cli.answers.ids import with_hex_ids
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import Style, print_json, print_lines
+from paxos_rsm.util.printable import printable
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -21,7 +22,7 @@ def show(settings: GlobalOptions, answer: "Message", style: Style | None = None,
     if settings.write_out == "json":
         from paxos_rsm.cli.answers import json
 
-        print_lines([json.line(answer, settings.hex, **more)])
+        print_lines([json.line(answer, settings.hex, style, **more)])
     elif settings.write_out == "fields":
         from paxos_rsm.cli.answers import fields
 
@@ -41,7 +42,7 @@ def show_or_print_lines(settings: GlobalOptions, answer: "Message", *lines: str)
     if settings.write_out in ("json", "fields"):
         show(settings, answer)
     else:
-        print_lines(map(os.fsencode, lines))
+        print_lines(os.fsencode(printable(line)) for line in lines)
 
 
 def with_id_format(settings: GlobalOptions, values: Any) -> Any:

@@ -13,14 +13,25 @@ from google.protobuf.message import Message
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm._proto import lease_pb2, watch_pb2
 from paxos_rsm.cli.answers.ids import with_hex_ids
+from paxos_rsm.cli.output import Style
 
 ALSO_AS_TEXT = frozenset({"key", "value"})
 
 
-def line(answer: Message, hex_ids: bool = False, /, **more: object) -> bytes:
+def line(answer: Message, hex_ids: bool = False, style: Style | None = None, /, **more: object) -> bytes:
     shown = {**as_json(answer), **more}
+    if style is not None:
+        _drop_unread_values(shown, style)
     shown = with_hex_ids(shown) if hex_ids else shown
     return json.dumps(shown, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def _drop_unread_values(shown: dict[str, Any], style: Style) -> None:
+    """Removes ``value_text`` after ``--keys-only``, because a response cannot tell unread values from empty ones."""
+    ranges = [shown["responses"][at]["Response"]["ResponseRange"] for at in style.keys_only_at]
+    for found in ranges if style.with_value else [shown]:
+        for kv in found.get("kvs", ()):
+            kv.pop("value_text", None)
 
 
 def as_json(answer: Message) -> dict[str, Any]:
@@ -50,7 +61,7 @@ def as_json(answer: Message) -> dict[str, Any]:
 
 
 def plain(message: Message) -> dict[str, Any]:
-    """Converts any message, with the names of the wire format. Leaves out zero and empty values."""
+    """Converts any message, with the names of the wire format. Leaves out zero and empty fields."""
     shown: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
@@ -65,6 +76,8 @@ def plain(message: Message) -> dict[str, Any]:
             if field.name in ALSO_AS_TEXT and isinstance(value, bytes):
                 with suppress(UnicodeDecodeError):
                     shown[f"{field.name}_text"] = value.decode("utf-8")
+        elif field.name == "value" and "create_revision" in shown:  # a deleted key has no value at all
+            shown["value_text"] = ""
     return shown
 
 

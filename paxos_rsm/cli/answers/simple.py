@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.cli.output import Style, escaped
+from paxos_rsm.cli.output import Style, escaped, one_line
 
 
 def lines(answer: Message, style: Style) -> Iterator[bytes]:
@@ -58,7 +58,8 @@ def lines(answer: Message, style: Style) -> Iterator[bytes]:
         case lease_pb2.LeaseTimeToLiveResponse():
             text = b"lease %016x granted with TTL(%ds), remaining(%ds)"
             text %= (answer.ID, answer.grantedTTL, answer.TTL)
-            yield text + (b", attached keys([%s])" % b" ".join(answer.keys) if style.with_keys else b"")
+            keys = " ".join(map(one_line, answer.keys)).encode()
+            yield text + (b", attached keys([%s])" % keys if style.with_keys else b"")
         case lease_pb2.LeaseLeasesResponse():
             yield b"found %d leases" % len(answer.leases)
             for lease in answer.leases:
