@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from paxos_rsm._proto import kv_pb2 as pb
-    from paxos_rsm.client import AsyncClient, KeyValue, RangeResult
+    from paxos_rsm.client import AsyncClient, KeyValue, PutResult, RangeResult
     from paxos_rsm.client.commands import Kind
 
 
@@ -79,6 +79,13 @@ def key_value_to_pb(kv: "KeyValue") -> "pb.KeyValue":
         mod_revision=kv.mod_revision,
         lease=kv.lease,
     )
+
+
+def put_to_pb(result: "PutResult") -> "pb.PutResponse":
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    previous = None if result.prev is None else key_value_to_pb(result.prev)
+    return pb.PutResponse(header=pb.ResponseHeader(revision=result.revision), prev_kv=previous)
 
 
 def range_to_pb(result: "RangeResult") -> "pb.RangeResponse":

@@ -4,6 +4,7 @@
 (default: 128, bad usage), and returns its error. ``nobody`` is an endpoint without a server.
 """
 
+import json
 import shlex
 import sys
 
@@ -16,6 +17,7 @@ from paxos_rsm.cli.options import GlobalOptions
 from tests.unit.cli.helpers import (
     check_refused,
     completed,
+    interrupted,
     queried,
     refused,
     run,
@@ -315,3 +317,45 @@ def test_a_completion_asks_for_no_password(nobody, monkeypatch):
 @pytest.mark.slow
 def test_without_a_server_there_are_no_completions(nobody):
     assert completions(nobody, "a") == []
+
+
+def test_del_of_two_keys_warns_unless_the_range_is_explicit(server):
+    for flags in ((), ("--range",)):
+        server.put(b"b")
+        result = run("del", "a", "c", *flags)
+        assert (result.exit_code, result.stdout, "--range" in result.stderr) == (0, "1\n", not flags)
+        assert ("--range" in run("txn", stdin=f"\ndel a c {''.join(flags)}\n\n\n").stderr) == (not flags)
+    assert run("del", "--prefix", "a").stderr == ""
+
+
+def test_an_empty_value_has_a_text_unless_it_was_not_read(server):
+    server.put(b"k")
+    assert shown("get", "k")["kvs"][0]["value_text"] == ""
+    assert "value_text" not in shown("get", "k", "--keys-only")["kvs"][0]
+    responses = shown("txn", stdin='mod("k") = "0"\n\n\nget k\nget k --keys-only\n\n')["responses"]
+    assert [each["Response"]["ResponseRange"]["kvs"][0].get("value_text") for each in responses] == ["", None]
+    assert shown("del", "k", "--prev-kv")["prev_kvs"][0]["value_text"] == ""
+    lines = interrupted("watch", "k", "--rev", "2", "-w", "json").stdout.splitlines()
+    assert [event["kv"].get("value_text") for line in lines for event in json.loads(line)["Events"]] == [
+        "",
+        None,
+    ]
+
+
+def test_get_raw_writes_exactly_the_value(server):
+    for value in (b"", b"\xff\0\x1b[1m\r\n"):
+        server.put(b"k", value)
+        result = run("get", "--raw", "k")
+        assert (result.exit_code, result.stdout_bytes) == (0, value)
+    assert "'missing'" in refused("get", "--raw", "missing", code=1)
+    for more in ("z", "--prefix", "--from-key", "--keys-only", "--count-only", "--hex", "-wjson"):
+        assert "--raw" in refused("get", "--raw", "k", more)
+    assert "--raw" in refused("txn", stdin="\nget k --raw\n\n\n", code=3).rpartition(": ")[2]
+
+
+def test_put_with_a_ttl_grants_a_lease(server):
+    for more in ("--lease=7", "--ignore-lease", "--ttl=0"):
+        assert run("put", "k", "v", "--ttl=5", more).exit_code == 128
+    assert "--lease" in refused("txn", stdin="\nput k v --ttl 5\n\n\n", code=3)
+    assert run("put", "k", "v", "--ttl", "2m").output == "OK\n"
+    assert shown("lease", "timetolive", f"{stored(server)[b'k'].lease:x}")["granted-ttl"] == 120

@@ -144,3 +144,10 @@ def test_an_invalid_transaction_exits_3_and_does_nothing(filled):
     """The input lacks the third section."""
     refused("txn", stdin=b"\nput a 2\n\n", code=3)
     assert not filled.tap.calls
+
+
+def test_text_after_the_transaction_causes_a_warning(server):
+    result = run("txn", stdin="\nput a 1\n\n\n\nput b 2\n")
+    assert (result.exit_code, result.stdout) == (0, "SUCCESS\n\nOK\n")
+    assert "'put b 2'" in result.stderr
+    assert run("txn", stdin="\nput a 1\n\n\n \n\n").stderr == ""
