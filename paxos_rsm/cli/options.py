@@ -356,7 +356,6 @@ class SectionCommand(click.Command):
 OPTION_HINTS = {
     **dict.fromkeys(("-o", "--output", "--format"), "-w"),
     "--json": "-w json",
-    "--ttl": "--lease",
     **dict.fromkeys(("--host", "--server", "--port"), "--endpoints"),
 }
 """Options that people know from other programs."""
@@ -365,14 +364,14 @@ COMMAND_HINTS = {
     **dict.fromkeys(("delete", "remove", "rm", "unset"), "del"),
     **dict.fromkeys(("set", "write", "store"), "put"),
     **dict.fromkeys(("read", "cat", "range"), "get"),
-    **dict.fromkeys(("ls", "list", "keys", "scan"), "get --prefix --keys-only"),
+    **dict.fromkeys(("list", "keys", "scan"), "ls"),
     **dict.fromkeys(("start", "run", "serve"), "server"),
     **dict.fromkeys(("members", "nodes"), "member list"),
-    **dict.fromkeys(("restore", "import"), "snapshot restore"),
-    **dict.fromkeys(("save", "dump", "export"), "snapshot save"),
+    **dict.fromkeys(("save", "dump"), "snapshot save"),
     **dict.fromkeys(("health", "ping"), "endpoint health"),
     **dict.fromkeys(("login", "passwd", "users"), "user"),
     **dict.fromkeys(("undo", "revert", "rollback"), "undelete"),
+    "restore": "snapshot restore",
     "compact": "compaction",
     "subscribe": "watch",
     "transaction": "txn",

@@ -66,6 +66,10 @@ def stored(server):
     return {kv.key: kv for kv in found.range.kvs}
 
 
+def values(server):
+    return {key: kv.value for key, kv in stored(server).items()}
+
+
 def submitted(server):
     """Returns the commands that clients have sent to a server on the stage."""
     return [pb.KvCommand.FromString(each) for frame in server.tap.frames for each in frame.commands]

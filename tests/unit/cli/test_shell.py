@@ -86,7 +86,7 @@ def test_the_history_is_in_an_absolute_xdg_state_home_or_else_in_the_home(monkey
     ("line", "completions"),
     [
         ("le", ["lease "]),
-        ("ex", ["exit "]),
+        ("ex", ["exit ", "export "]),
         ("lease time", ["timetolive "]),
         ("help lease time", ["timetolive "]),
         ("get --pre", ["--prefix "]),

@@ -1,0 +1,137 @@
+"""``paxos-rsm import`` against a simulated server. An empty store is at revision 1."""
+
+import asyncio
+import json
+
+import pytest
+
+from paxos_rsm.cli.data import export_format
+from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+from tests.unit.cli.helpers import refused, run, shown, stored, submitted, values
+
+
+def numbered(count, **more):
+    return json.dumps({f"k{number:03}": "v" for number in range(count)} | more)
+
+
+def test_writes_only_the_changes_in_one_transaction(server):
+    server.execute(Put(b"p/same", b"1"), Put(b"p/old", b"1"), Put(b"p/other", b"1"))
+    line, text = ("import", "-", "--prefix", "p/"), '{"same": "1", "old": "2", "new": ""}'
+    assert run(*line, "--dry-run", stdin=text).stdout.startswith("create p/new\nupdate p/old\n1 created")
+    assert not submitted(server)
+    assert shown(*line, stdin=text) == {"created": 1, "updated": 1, "unchanged": 1, "dry_run": False}
+    assert run(*line, stdin=text).output == "0 created, 0 updated, 3 unchanged\n"
+    revisions = {key: kv.mod_revision for key, kv in stored(server).items()}
+    assert revisions == {b"p/same": 2, b"p/other": 4, b"p/old": 5, b"p/new": 5}
+
+
+def test_other_keys_between_those_of_the_file_do_not_matter(server):
+    server.execute(LeaseGrant(60, 7), Put(b"z", b"1"))
+    for other in (b"b", b"c", b"d"):
+        server.execute(Put(other, lease=7))
+        assert run("import", "-", "--dry-run", stdin='{"a": 1, "z": 1}').output.startswith(
+            "create a\n1 created"
+        )
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+def test_values_keep_their_spelling_in_any_encoding(server, tmp_path, encoding):
+    text = '{\r\n"a": 1.10, "b": -0, "c": 1E400, "d": true,\r\n"e": "é", "f": {"base64": "/w\\n=="}}\r\n'
+    (tmp_path / "keys").write_bytes(text.encode(encoding))
+    assert run("import", str(tmp_path / "keys")).exit_code == 0
+    assert list(values(server).values()) == [b"1.10", b"-0", b"1E400", b"true", "é".encode(), b"\xff"]
+
+
+def test_reads_consuls_format_and_warns_about_dropped_fields(server):
+    entries = [{"key": "a/", "flags": 0, "value": None}, {"key": "a/b", "flags": 0, "value": "/w=="}]
+    assert run("import", "-", stdin=json.dumps(entries)).stderr == ""
+    assert values(server) == {b"a/": b"", b"a/b": b"\xff"}
+    entries[1] |= {"flags": 42, "namespace": "team"}
+    flags, namespace = run("import", "-", stdin=json.dumps(entries)).stderr.splitlines()
+    assert "flags" in flags
+    assert "namespace" in namespace
+
+
+def test_an_invalid_file_is_refused_with_its_cause(server, monkeypatch):
+    monkeypatch.setattr(export_format, "FILE_MIB_MAX", 1)
+    bad_values = ("null", "NaN", "{}", '[["base64", ""]]', '{"base64": 1234}', '{"base64": "!"}', '"\\udcff"')
+    for text, words in {
+        **{f'{{"a": "1", "bad": {value}}}': "'bad'" for value in bad_values},
+        '{"a": 1, "a": 1}': "duplicate key 'a'",
+        '{"é": 1, "\\udcc3\\udca9": 2}': "duplicate key 'é'",
+        '[{"key": "a", "value": ""}, {"key": "a", "value": "", "namespace": "b"}]': "duplicate key 'a'",
+        '[{"key": "a", "value": ""}, {"key": "b"}]': "entry 2",
+        '[{"key": "a", "key": "b", "value": ""}]': "entry 1",
+        '{"": 1}': "empty",
+        "\n": "empty",
+        '{\n"a": "1"': "line 2",
+        "5": "JSON object",
+        "[" * 1_000_000: "nested",
+        b'{"a": "\xe9"}': "UTF-8",
+        "{}" + " " * 2**20: "1 MiB",
+    }.items():
+        assert words in refused("import", "-", stdin=text, code=3), text[:80]
+    assert not stored(server)
+
+
+def test_a_leased_key_is_refused_before_the_first_batch(server):
+    server.execute(LeaseGrant(60, 7), Put(b"z", b"v", lease=7))
+    assert "'z', because it has a lease" in refused("import", "-", stdin=numbered(200, z="v"), code=1)
+    assert not submitted(server)
+
+
+def test_a_lease_that_appears_meanwhile_stops_the_import_and_a_repetition_completes_it(server):
+    def interfere(message):
+        if message.HasField("submit") and len(submitted(server)) == 1:
+            server.execute(LeaseGrant(60, 7), Put(b"k199", lease=7))
+
+    server.tap.reply = interfere
+    result = run("import", "-", stdin=numbered(200))
+    assert (result.exit_code, stored(server)[b"k199"].lease) == (1, 7)
+    assert "'k199'" in result.stderr
+    server.execute(DeleteRange(b"k199"))
+    assert run("import", "-", stdin=numbered(200)).output == "72 created, 0 updated, 128 unchanged\n"
+
+
+@pytest.mark.parametrize(
+    ("limits", "count", "is_atomic"),
+    [
+        ({}, 128, True),
+        ({}, 129, False),
+        ({"max_txn_ops": 200}, 200, True),
+        ({"max_txn_ops": 5}, 20, False),
+        ({"request_bytes_max": 1024}, 128, False),
+    ],
+)
+def test_the_limits_of_the_server_decide_whether_it_is_atomic(start, limits, count, is_atomic):
+    (server,) = start(1, **limits)
+    asyncio.run(asyncio.sleep(2))  # the leader logs its limits
+    result = run("import", "-", stdin=numbered(count))
+    assert (result.exit_code, len(stored(server))) == (0, count)
+    assert ({kv.mod_revision for kv in stored(server).values()} == {2}) == is_atomic
+    assert ("not atomic" in result.stderr) == (f"{count} of {count}" in result.stderr) == (not is_atomic)
+
+
+def test_a_value_that_is_too_large_is_refused_with_nothing_written(start):
+    (server,) = start(1, request_bytes_max=20_000)
+    result = run("import", "-", stdin=numbered(200, z="x" * 30_000))
+    assert (result.exit_code, stored(server)) == (1, {})
+    assert "'z'" in result.stderr
+    assert shown("import", "-", stdin=numbered(200, z="x" * 20_000))["created"] == 201
+
+
+@pytest.mark.slow
+def test_needs_only_the_permissions_for_its_keys(server):
+    script = """
+        user add root --no-password
+        user add ann:secret
+        role add app
+        role grant-permission app readwrite a
+        role grant-permission app readwrite k --prefix
+        user grant-role ann app
+        auth enable
+    """
+    assert run("shell", stdin=script).exit_code == 0
+    line = "--user", "ann:secret", "import", "-"
+    assert "'z'" in refused(*line, stdin=numbered(200, z="1"), code=1)
+    assert shown(*line, stdin=numbered(200, a="1"))["created"] == 201

@@ -1,0 +1,35 @@
+"""``paxos-rsm ls`` against a simulated server."""
+
+import re
+from random import Random
+
+from paxos_rsm.machines.kv.types import Put
+from tests.unit.cli.helpers import queried, run, shown
+
+
+def test_lists_one_level_with_one_name_per_line(server):
+    assert run("ls").output == ""
+    server.execute(
+        *map(Put, (b"/x", b"app", b"app/", b"app/db/a", b"app/db/b", b"app/\n\x1b[2J\xff", b"app0"))
+    )
+    assert run("ls").output == "/\napp\napp/\napp0\n"
+    assert run("ls", "app/").output == "app/\napp/\\n\\x1b[2J\\xff\napp/db/\n"
+    assert run("ls", "app/d", "-w", "fields").output == '"Name" : "app/db/"\n'
+    assert run("ls", "/", "--hex").output == "\\x2f\\x78\n"
+    assert "* is part of" in run("ls", "app/*").stderr
+
+
+def test_no_name_is_lost_or_repeated_between_pages(server):
+    random = Random(1)
+    keys = sorted({bytes(random.choices(b"\0./0\xff", k=random.randint(1, 6))) for _ in range(1_500)})
+    server.execute(*map(Put, keys))
+    for prefix in ("", "/", "0", "0/"):
+        matches = (re.match(prefix.encode() + b"[^/]*/?", key) for key in keys)
+        expected = sorted({match[0] for match in matches if match})
+        assert [name.encode(errors="surrogateescape") for name in shown("ls", prefix)] == expected
+
+
+def test_the_keys_of_a_folder_are_skipped(server):
+    server.execute(*(Put(b"big/%d" % number) for number in range(1_000)), Put(b"next/a"))
+    assert run("ls").stdout == "big/\nnext/\n"
+    assert [(each.range.limit, each.range.keys_only) for each in queried(server)] == [(16, True)] * 2
