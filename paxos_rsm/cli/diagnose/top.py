@@ -178,7 +178,7 @@ def _pressed_keys(press: Callable[[str], None]) -> Iterator[None]:
     import tty
 
     loop, signals = asyncio.get_running_loop(), (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTSTP)
-    keyboard, before = sys.stdin.fileno(), None
+    before = None
 
     def read() -> None:
         pressed = os.read(keyboard, 64)
@@ -189,7 +189,8 @@ def _pressed_keys(press: Callable[[str], None]) -> Iterator[None]:
 
     for number in signals:
         loop.add_signal_handler(number, press, "q")
-    if os.isatty(keyboard):
+    if sys.stdin.isatty():
+        keyboard = sys.stdin.fileno()
         before = termios.tcgetattr(keyboard)
         tty.setcbreak(keyboard)
         loop.add_reader(keyboard, read)

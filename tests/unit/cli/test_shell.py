@@ -28,14 +28,14 @@ def test_lines_are_commands(server):
     assert result.stdout == "SUCCESS\n\nOK\nk\nv\n", "what follows txn is its transaction"
 
 
-def test_the_shell_continues_after_errors_and_exits_with_the_last_code(server):
+def test_the_shell_continues_after_errors_and_exits_with_the_last_errors_code(server):
     result = run("shell", stdin=b"gte x\nput 'a\nput k v\nget\n")
     assert (result.exit_code, result.stdout) == (128, "OK\n")
     errors = result.stderr.splitlines()
     assert [error.partition(":")[0] for error in errors] == ["Error"] * 3
     assert "No such command 'gte'" in errors[0]
     assert "no closing quotation: put 'a" in errors[1]
-    assert run("shell", stdin=b"get\nput k v").exit_code == 0
+    assert run("shell", stdin=b"get\nput k v").exit_code == 128
     assert "no closing quotation" in refused("shell", stdin=b"put 'a\n")
 
 
@@ -71,7 +71,10 @@ def test_the_shells_tls_options_apply_to_each_line(start, tmp_path):
 
 def test_help_and_a_shell_in_a_shell(server):
     assert "Usage: paxos-rsm lease grant" in run("shell", stdin=b"help lease grant\n").stdout
-    assert refused("shell", stdin=b"shell\n", code=1) == "Error: `shell` cannot be used within the shell\n"
+    assert (
+        refused("shell", stdin=b"shell\n", code=1)
+        == "Error: `shell` cannot be used within the shell (line 1)\n"
+    )
 
 
 def test_the_history_is_in_an_absolute_xdg_state_home_or_else_in_the_home(monkeypatch, tmp_path):
