@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from paxos_rsm import Client
+from paxos_rsm import Client, Op
 from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.integration.browser import CHROMIUM, Browser
 from tests.integration.clients import client_at
@@ -247,12 +247,68 @@ def test_html_in_keys_and_values_is_shown_as_text(stage: Stage) -> None:
     script = "<img src=x onerror=alert(1)><script>alert(2)</script>"
     stage.kv.put(script, script)
     stage.open("keys?prefix=%3cimg")
+    folder = script.removesuffix("script>")
+    stage.shows(folder, "#key-list li")
+    stage.browser.click(folder)
+    stage.shows(folder, ".breadcrumb")
     stage.shows(script, "#key-list li")
     stage.browser.click(script)
     stage.shows(script, "#key h2")
     stage.shows(script, "#key pre")
     assert stage.browser.run("return document.querySelectorAll('img, main script').length") == 0
     assert not stage.browser.complaints
+
+
+def test_keys_are_browsed_by_folder_with_a_breadcrumb(stage: Stage) -> None:
+    page = stage.browser
+
+    def lists(names: list[str]) -> None:
+        eventually(lambda: page.text("#key-list ul").split("\n") == names, f"the list {names}")
+
+    keys = [f"tree/jobs/{number:04}/{part}" for number in range(1_000) for part in "ab"]
+    keys += ["tree/", "tree/jobs0", "tree/next/a"]
+    for first in range(0, len(keys), 100):
+        stage.kv.txn([], [Op.put(key, "1") for key in keys[first : first + 100]])
+    stage.open("keys")
+    stage.shows("tree/", "#key-list ul")
+    page.click("tree/")
+    lists(level := ["tree/", "tree/jobs/", "tree/jobs0", "tree/next/"])
+    stage.shows("2,003 keys", "#key-list")
+    assert "Next page" not in page.text("#key-list")
+    page.click("tree/jobs/")
+    lists([f"tree/jobs/{number:04}/" for number in range(50)])
+    page.click("Next page")
+    lists([f"tree/jobs/{number:04}/" for number in range(50, 100)])
+    page.click("tree/jobs/0077/")
+    lists(["tree/jobs/0077/a", "tree/jobs/0077/b"])
+    assert page.text(".breadcrumb").split("\n") == ["Top level", "tree/", "jobs/", "0077/"]
+    page.click("tree/")
+    lists(level)
+    assert not page.complaints
+
+
+def test_the_page_warns_before_json_is_replaced_with_invalid_json(stage: Stage) -> None:
+    page = stage.browser
+    stage.kv.put("json", "plain")
+    stage.open("keys?key=json")
+    for version, (value, warns) in enumerate(
+        (("{", False), ("[1]", False), ("[1,]", True), ("[]", False), ("[2]", False)), 1
+    ):
+        stage.shows(f"version {version}", "#key")
+        page.click("Edit")
+        page.type("#key textarea", value)
+        page.click("Save")
+        assert ("not valid JSON" in page.text("#confirm")) == warns, value
+        assert stage.kv.get("json").version == version
+        page.click("Write")
+
+    # An earlier value gets the same check, and the focus is on the safe choice.
+    stage.shows("version 6", "#key")
+    page.click("Show earlier values")
+    stage.shows("plain", "#key ol")
+    page.run("document.querySelector('#key ol li:last-child button').click()")
+    assert "not valid JSON" in page.text("#confirm")
+    assert page.text(":focus") == "Cancel"
 
 
 def test_a_value_is_shown_as_text_json_or_bytes(stage: Stage) -> None:
@@ -359,7 +415,7 @@ def test_back_returns_to_the_search_before(stage: Stage) -> None:
     stage.open("keys?prefix=back/")
     stage.shows("back/a", "#key-list ul")
     page.type("#key-list input", "fort")
-    stage.shows("forth/a", "#key-list ul")
+    stage.shows("forth/", "#key-list ul")
     page.type("#key-list input", "forth/")
     eventually(lambda: page.run("return location.hash").endswith("=forth/"), "the second search")
     page.run("history.back()")

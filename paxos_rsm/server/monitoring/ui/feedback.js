@@ -1,6 +1,8 @@
 /* What the page tells and asks people who change keys: errors beside the button, and questions in a dialog. */
 
+import { asText, fromBase64, shown } from "./bytes.js";
 import { make } from "./dom.js";
+import { jsonError } from "./json_text.js";
 import { showLogin } from "./login.js";
 import { LoginNeeded } from "./server_api.js";
 
@@ -19,11 +21,21 @@ export function failure(error) {
   return make("span", { class: "error" }, error.message);
 }
 
+/** Asks before `bytes` replace the `current` version of a key, if it has one. Warns if that breaks a JSON value. */
+export function confirmedWrite(key, current, bytes, preview) {
+  const question = `Write this value to ${shown(key)}?`;
+  const error = current && !jsonError(asText(fromBase64(current.value))) && jsonError(asText(bytes));
+  if (!error) return confirmed(question, "Write", preview);
+  const warning = `The current value is JSON, but the new value is not valid JSON. ${error}.`;
+  return confirmed(question, "Write", preview, "danger", warning);
+}
+
 /** Asks in a dialog, which shows `value`. Resolves to whether the user has agreed. */
-export function confirmed(question, action, value, kind = "primary") {
+export function confirmed(question, action, value, kind = "primary", warning = "") {
   const dialog = document.getElementById("confirm");
   dialog.replaceChildren(make("form", { method: "dialog" },
     make("h2", { id: "confirm-title" }, question),
+    warning ? make("p", { role: "alert" }, warning) : null,
     value ? make("pre", {}, value) : null,
     make("div", { class: "actions" },
       make("button", { value: "yes", class: kind }, action),

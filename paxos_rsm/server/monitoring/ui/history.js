@@ -1,9 +1,9 @@
 /* The earlier values of a key, also from before it was deleted, and a button that writes one of them again. */
 
-import { asText, fromBase64, shown, toBase64, toHex } from "./bytes.js";
+import { asText, fromBase64, toBase64, toHex } from "./bytes.js";
 import { deletions } from "./deletions.js";
 import { make } from "./dom.js";
-import { confirmed, trying } from "./feedback.js";
+import { confirmedWrite, trying } from "./feedback.js";
 import { change, read } from "./server_api.js";
 import { count, number } from "./words.js";
 
@@ -23,18 +23,18 @@ export async function before(key, revision) {
   }
 }
 
-/** Writes an old value again, unless the key has changed since `revision`; 0: unless it exists. */
-export async function restore(key, kv, revision, again) {
+/** Writes an old value again, unless the key has changed since its `present` version; null: unless it exists. */
+export async function restore(key, kv, present, again) {
   const value = fromBase64(kv.value);
-  if (!(await confirmed(`Write this value to ${shown(key)}?`, "Write", readable(value)))) return;
-  if (!(await change(key, value, revision))) {
+  if (!(await confirmedWrite(key, present, value, readable(value)))) return;
+  if (!(await change(key, value, present?.mod_revision ?? 0))) {
     throw new Error("Somebody else has changed this key meanwhile, so it was not written. Reload the page to see it.");
   }
   again();
 }
 
-/** Returns the list of values before `newest`. `revision` is that of the present value, 0 if the key is deleted. */
-export function history(key, newest, revision, again) {
+/** Returns the list of values before `newest`. `present` is the current version, or null if the key is deleted. */
+export function history(key, newest, present, again) {
   const list = make("ol");
   const said = make("p", { class: "note", role: "status" });
   const more = make("button", { type: "button", click: showMore }, "Show earlier values");
@@ -71,7 +71,7 @@ export function history(key, newest, revision, again) {
 
   function entry(kv) {
     const error = make("p", { class: "error", role: "alert" });
-    const startRestore = () => trying(error, () => restore(key, kv, revision, again));
+    const startRestore = () => trying(error, () => restore(key, kv, present, again));
     return make("li", {},
       make("div", { class: "version" },
         make("span", { class: "note" }, `Revision ${count(kv.mod_revision)}`),

@@ -1,14 +1,21 @@
-/* Indents JSON without reading its numbers, which JavaScript would round. */
+/* Checks JSON, and indents it without reading its numbers, which JavaScript would round. */
 
 const TOKENS = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
 
+/** Returns why the text is not JSON, or "" if it is. `text` is null for bytes that are not UTF-8. */
+export function jsonError(text) {
+  if (text === null) return "It is not text";
+  try {
+    JSON.parse(text);
+    return "";
+  } catch (error) {
+    return error.message;
+  }
+}
+
 /** Returns the text with line breaks and indents, or null if it is not an object or a list in JSON. */
 export function indented(text) {
-  try {
-    if (typeof JSON.parse(text) !== "object") return null;
-  } catch {
-    return null;
-  }
+  if (jsonError(text) || typeof JSON.parse(text) !== "object") return null;
   let depth = 0, result = "", before = "";
   for (const token of text.match(TOKENS)) {
     const isEnd = token === "}" || token === "]";

@@ -3,7 +3,7 @@
 import { asText, fromBase64, fromHex, fromText, shown, toBase64, toHex } from "./bytes.js";
 import { deletions } from "./deletions.js";
 import { make } from "./dom.js";
-import { confirmed, failure, trying } from "./feedback.js";
+import { confirmed, confirmedWrite, failure, trying } from "./feedback.js";
 import { SHOWN_BYTES, before, history, readable, restore } from "./history.js";
 import { indented } from "./json_text.js";
 import { call, change, read } from "./server_api.js";
@@ -42,7 +42,7 @@ function described(key, kv, again) {
     make("div", { class: "actions" },
       make("button", { type: "button", click: startEdit }, "Edit"),
       make("button", { type: "button", class: "danger", click: startDelete }, "Delete")));
-  return [facts, box, history(key, kv, kv.mod_revision, again)];
+  return [facts, box, history(key, kv, kv, again)];
 }
 
 /** Returns what the history still has of a key that does not exist. */
@@ -51,12 +51,12 @@ async function deleted(key, again) {
   const kv = deletion && await before(key, deletion.mod_revision);
   if (!kv) return [make("p", {}, "This key does not exist. If it was deleted, its values have been compacted.")];
   const said = make("p", { class: "error", role: "alert" });
-  const startRestore = () => trying(said, () => restore(key, kv, 0, again));
+  const startRestore = () => trying(said, () => restore(key, kv, null, again));
   return [
     make("p", {}, `This key was deleted at revision ${count(deletion.mod_revision)}. Its last value was:`),
     valueBox(fromBase64(kv.value)), said,
     make("div", { class: "actions" }, make("button", { type: "button", click: startRestore }, "Restore")),
-    history(key, kv, 0, again),
+    history(key, kv, null, again),
   ];
 }
 
@@ -102,17 +102,16 @@ function edit(key, kv, box, again) {
   const field = make("textarea", { "aria-label": "New value", rows: 12, spellcheck: "false" });
   field.value = isText ? text : toHex(value);
   const said = make("p", { class: "error", role: "alert" });
-  let revision = kv.mod_revision;
+  let present = kv;
 
   async function save() {
     const bytes = isText ? fromText(field.value) : fromHex(field.value);
-    if (!(await confirmed(`Write this value to ${shown(key)}?`, "Write", field.value.slice(0, SHOWN_BYTES)))) return;
-    if (await change(key, bytes, revision)) {
+    if (!(await confirmedWrite(key, present, bytes, field.value.slice(0, SHOWN_BYTES)))) return;
+    if (await change(key, bytes, present?.mod_revision ?? 0)) {
       again();
       return;
     }
-    const present = await read(key);
-    revision = present?.mod_revision ?? 0;
+    present = await read(key);
     said.replaceChildren(...(present
       ? ["Somebody else has changed this key meanwhile, so your value was not written. The key now has:",
         make("pre", {}, readable(fromBase64(present.value))),
