@@ -162,6 +162,17 @@ def test_the_pages_in_their_order(reader):
     reader.read("docs/build/state-machines.md")
 
 
+def test_the_command_line_prints_what_its_page_shows(reader):
+    reader.start_cluster("paxos-rsm cluster")
+    for file, _, block in blocks("docs/build/command-line.md"):
+        if file:
+            (reader.folder / file).write_text(block)
+        elif block.startswith("$ "):
+            assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
+        else:
+            reader.shell(block)
+
+
 def test_the_simulators(reader):
     """The program passes. The test of the locks finds a bug, as the page says, and its repetition writes a trace."""
     page = blocks("docs/build/testing.md", begin="## Simulate a program")
