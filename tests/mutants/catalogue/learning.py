@@ -19,7 +19,7 @@ LEARNING = (
         also=(
             Edit(
                 "core.paxos.node:Node._catch_up_from_peers",
-                "self.election.leader() is None and not self.proposer.leading",
+                "self.election.leader() is None and self.proposer.phase is Phase.IDLE",
                 "True",
             ),
             Edit("core.paxos.node:Node._tick_leading", "or election.outranked(proposer.ballot)", ""),
@@ -115,7 +115,7 @@ LEARNING = (
         at="core.paxos.node:Node._tick_leading",
         old="leading.is_stalled",
         new="False",
-        also=(Edit("core.paxos.node:Node._tick_leading", "leading.retransmit()", "pass"),),
+        also=(Edit("core.paxos.node:Node._tick_leading", "leading.retransmit(election.is_slow)", "pass"),),
         rule="a write commits soon after the faults are over",
         why="a leader never repeats an Accept",
         core=True,

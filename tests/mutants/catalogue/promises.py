@@ -147,9 +147,9 @@ PROMISES = (
         also=(
             Edit(
                 "core.paxos.leading:Leading._propose",
-                "Proposal(entry, core.now)",
+                "Proposal(entry, core.now, core.now)",
                 """
-            Proposal(entry, core.now)
+            Proposal(entry, core.now, core.now)
             self.in_flight[slot].acks |= core.__dict__.get("_had", {}).get((slot, entry), set())
         """,
             ),
