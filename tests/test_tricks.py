@@ -6,6 +6,7 @@ These tricks remain too, but no test finds new ones of their kind:
 
 - ``objects/state/stdlib_adapters.py`` rebinds ``json`` and ``heapq`` in the user's modules, so that they accept state.
 - ``objects/state/lookalikes.py`` makes collections claim to be ``list`` and ``dict``, so that ``isinstance`` works.
+  The subclasses in ``objects/codec/in_place.py`` make the same claim.
 - ``objects/state/value_caches.py`` and ``objects/machine/caches.py`` keep caches out of the replicated state.
 - ``objects/codec`` evaluates annotations in ``__init__``, and reads internals of attrs, msgspec and pydantic, which
   have no public way to support their classes as state.

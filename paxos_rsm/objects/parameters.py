@@ -3,11 +3,12 @@
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from copy import deepcopy
 from functools import lru_cache, partial
-from inspect import Parameter
+from inspect import Parameter, Signature
 from typing import Any, NamedTuple, TypeAlias, get_args
 
+from paxos_rsm.objects.codec.in_place import for_command
 from paxos_rsm.objects.codec.node import FOR_CALL, TypeNode, WrongValue
-from paxos_rsm.objects.codec.records import TypedDictNode
+from paxos_rsm.objects.codec.records import RecordNode, TypedDictNode
 from paxos_rsm.objects.limits import is_field, limit_of
 
 CallArguments: TypeAlias = tuple[Sequence[Any], dict[str, Any]]
@@ -27,7 +28,9 @@ class _Receiver(NamedTuple):
 class MethodParameters:
     """The parameters of a method after ``self``."""
 
-    def __init__(self, declared: Sequence[Parameter], read: Callable[[Any], TypeNode], title: str) -> None:
+    def __init__(
+        self, declared: Sequence[Parameter], read: Callable[[Any], TypeNode], title: str, is_command: bool
+    ) -> None:
         self._declared = declared
         self.nodes = {each.name: read(each.annotation) for each in declared}
         """Their types. That of ``*args`` is a tuple, and that of ``**kwargs`` a dict."""
@@ -41,6 +44,13 @@ class MethodParameters:
             self._add(each, self.nodes[each.name], title)
         receivers = [*self._positional, *self._keywords.values(), *self._variadic.values()]
         self.are_constrained = any(each.limit or each.node.is_constrained for each in receivers)
+        self._with_records = {
+            each.node
+            for each in receivers
+            if is_command
+            and any(isinstance(part, RecordNode) and not part.is_flat for part, _ in each.node.walk())
+        }
+        """The types of a command's arguments whose records may contain collections."""
         is_simple = len(self._positional) == len(declared) and not self.are_constrained
         self.as_is = [each.node.dumps_as_is for each in self._positional] if is_simple else None
         """The classes of a complete list of arguments that needs no binding, conversion or check."""
@@ -115,7 +125,9 @@ class MethodParameters:
             raise WrongValue("a keyword has no argument")
         for at, (name, node, limit) in enumerate(self._bind(count, *keywords)):
             try:
-                if type(values[at]) is not node.loads_as_is:
+                if to_run and node in self._with_records:
+                    values[at] = for_command(node.load, values[at])
+                elif type(values[at]) is not node.loads_as_is:
                     values[at] = node.load(values[at])
                 if to_run and node.is_constrained:
                     node.check_all(values[at])
@@ -154,6 +166,15 @@ class MethodParameters:
                 values[each.name] = rest.pop(each.name)
         return values
 
+    def for_wrappers(self, wrappers: Sequence[Signature], given: CallArguments) -> CallArguments:
+        """Returns the arguments and defaults by position, if a decorator's wrapper can take them only that way."""
+        if not (refusing := [each for each in wrappers if not _takes(each, *given)]):
+            return given
+        positional = self._declared[: len(self._positional)]
+        defaults = {each.name: each.default for each in positional if each.default is not each.empty}
+        by_position = self.spread(defaults | self.by_name(*given))
+        return by_position if _takes(refusing[0], *by_position) else given
+
     def spread(self, values: Mapping[str, Any]) -> CallArguments:
         """Reverses :meth:`by_name`. Arguments are positional up to the first one that is omitted."""
         arguments: list[Any] = []
@@ -168,3 +189,11 @@ class MethodParameters:
             else:
                 arguments += values[each.name] if each.kind is each.VAR_POSITIONAL else [values[each.name]]
         return arguments, named
+
+
+def _takes(wrapper: Signature, arguments: Sequence[Any], named: dict[str, Any]) -> bool:
+    try:
+        wrapper.bind(None, *arguments, **named)
+    except TypeError:
+        return False
+    return True

@@ -13,9 +13,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from paxos_rsm.objects.codec.in_place import IN_PLACE, for_command, new_collection
 from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.json_places import Hidden, JsonPlace, WrongJson, json_in
-from paxos_rsm.objects.codec.node import PACK, TypeNode, Writing, WrongValue, are_all, tag_of
+from paxos_rsm.objects.codec.node import PACK, UNPACK, TypeNode, Writing, WrongValue, are_all, tag_of
 from paxos_rsm.objects.codec.records import RecordNode
 from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 
@@ -47,6 +48,13 @@ def _load_all(node: TypeNode, contents: Iterable[Any]) -> list[Any]:
         raise error.inside(ANY_ELEMENT) from None
 
 
+def _check_distinct(node: TypeNode, keys: Iterable[Any], contents: list[Any], writing: Writing) -> None:
+    """Raises WrongValue if storing converts two keys into one. A plain dict or set cannot convert a key to find it."""
+    may_merge = writing.keeps_meaning and not writing.is_call and contents != list(keys)
+    if may_merge and len(set(node.load_all(UNPACK(PACK(contents))))) < len(contents):
+        raise WrongValue(f"two keys would become one; convert each key to `{node.text()}` before you use it")
+
+
 def _has_elements(value: Any) -> bool:
     return isinstance(value, Collection) and not isinstance(value, str | bytes | bytearray | Mapping)
 
@@ -70,6 +78,8 @@ class ElementsNode(TypeNode):
             writing.claim(value)
         items = _dump_all(self.parts["item"], value, writing)
         if cls is set or cls is frozenset:
+            if isinstance(value, abc.Set):
+                _check_distinct(self.parts["item"], value, items, writing)
             items.sort(key=PACK)
         maxlen = getattr(value, "maxlen", None) if cls is deque else None
         is_implied = cls is self.classes[0] and maxlen is None
@@ -77,7 +87,7 @@ class ElementsNode(TypeNode):
 
     def load(self, content: Any) -> Any:
         if type(content) is list:
-            return self.classes[0](_load_all(self.parts["item"], content))
+            return new_collection(self.classes[0], _load_all(self.parts["item"], content))
         match content:
             case {"class": name, "maxlen": int() | None as maxlen, "items": list(items)}:
                 return self._made(name, maxlen, _load_all(self.parts["item"], items))
@@ -87,7 +97,7 @@ class ElementsNode(TypeNode):
         cls = next((each for each in self.classes if each.__name__ == name), self.classes[0])
         if cls is deque and maxlen is not None and maxlen < len(items):
             raise WrongValue(f"there are more elements than the maxlen of {maxlen}")
-        return deque(items, maxlen) if cls is deque else cls(items)
+        return new_collection(deque, items, maxlen) if cls is deque else new_collection(cls, items)
 
     def parts_of(self, value: Any) -> Iterator[tuple[str, TypeNode, Any]]:
         return ((f"[{at}]", self.parts["item"], each) for at, each in enumerate(value))
@@ -181,6 +191,7 @@ class DictNode(TypeNode):
             or not are_all(entries.values(), item.dumps_as_is)
         ):
             keys = _dump_all(key, entries, writing)
+            _check_distinct(key, entries, keys, writing)
             pairs: Any = zip(keys, _dump_all(item, entries.values(), writing), strict=True)
             if writing.skips_defaults:
                 entries = [pair for pair in pairs if pair[1] not in defaults]
@@ -209,6 +220,8 @@ class DictNode(TypeNode):
                 first = self.parts["value"].load(default)
                 is_class = type(first) in (list, set, dict, int, str) and not first
                 factory = type(first) if is_class else partial(deepcopy, first)
+                if type(first) in IN_PLACE.values():
+                    factory = partial(for_command, self.parts["value"].load, default)
                 return defaultdict(factory, self._load_entries(entries))
             case [str(kind), [], entries] if kind in DICT_CLASSES:
                 return _as_class(DICT_CLASSES[kind], self._load_entries(entries))

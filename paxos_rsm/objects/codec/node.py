@@ -59,6 +59,8 @@ class Writing(msgspec.Struct):
     """Whether to leave out the entries of a defaultdict that equal its default."""
     takes_subclasses: bool = False
     """Whether a record of an unlisted subclass is written as its base, even if it loses something."""
+    keeps_meaning: bool = False
+    """Whether to refuse a conversion that merges two keys, or that renames an enum member or a record."""
     factories: int = 0
     """The number of default factories whose result contains the value."""
 
@@ -71,7 +73,8 @@ class Writing(msgspec.Struct):
             seen[id(value)] = value
 
 
-FOR_CALL, FOR_STATE, TRUSTED = Writing(is_call=True), Writing(), Writing(is_trusted=True)
+FOR_CALL, FOR_COMMAND = Writing(is_call=True, keeps_meaning=True), Writing(keeps_meaning=True)
+FOR_STATE, TRUSTED = Writing(), Writing(is_trusted=True)
 
 
 class NodeForm(msgspec.Struct, array_like=True):

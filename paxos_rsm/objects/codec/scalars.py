@@ -19,7 +19,6 @@ from paxos_rsm.objects.codec.json_places import JsonPlace, with_floats
 from paxos_rsm.objects.codec.node import (
     PACK,
     TEXT_LEVELS,
-    TRUSTED,
     Narrowing,
     NodeForm,
     NotAgreed,
@@ -229,7 +228,7 @@ class EnumNode(TypeNode):
         self.kind = "enum or value" if keeps_values else "enum"
         self._keeps_values = keeps_values
         self._agreed: Collection[str] | None = None
-        """The members that all servers have. None: all."""
+        """The contents of the members that all servers have, whatever their names. None: all."""
         classes = {type(each.value) for each in cls.__members__.values()}
         self.classes += tuple(classes) if keeps_values else ()
         self._is_named_in_json = classes not in ({str}, {int})
@@ -243,15 +242,21 @@ class EnumNode(TypeNode):
                 f"Invalid enum value {value!r:.100}", f"Invalid value of `{self.name}`"
             ) from None
 
-    def dump(self, value: Any, _writing: Writing) -> Any:
+    def own_name(self, name: str) -> str:
+        """Resolves the name of an alias."""
+        return str(getattr(self.cls.__members__.get(name), "name", name))
+
+    def dump(self, value: Any, writing: Writing) -> Any:
         member = value if type(value) is self.cls else self._member(value)
-        if self._agreed is not None:
+        is_foreign = member is not value and writing.keeps_meaning and isinstance(value, Enum)
+        if is_foreign and value.name != member.name != self.own_name(value.name):
+            raise self.unexpected(value)
+        # A stored flag may have bits that only this class has named.
+        if self._agreed is not None and not (writing.is_trusted and isinstance(member, Flag)):
             for each in member if isinstance(member, Flag) else [member]:
-                if each.name not in self._agreed:
+                if ascii(_content_of(each)) not in self._agreed:
                     raise NotAgreed(f"not all servers have {self.cls.__qualname__}.{each.name}")
-        if self._keeps_values and member is not value:
-            return [self.dump(member, TRUSTED)]
-        return member.value if type(member.value) in (str, int) else {"name": member.name}
+        return [_content_of(member)] if self._keeps_values and member is not value else _content_of(member)
 
     def load(self, content: Any) -> Any:
         match content:
@@ -278,7 +283,7 @@ class EnumNode(TypeNode):
         return str(self.cls.__qualname__)
 
     def details(self) -> dict[str, str]:
-        return {name: ascii(self.dump(each, TRUSTED)) for name, each in self.cls.__members__.items()}
+        return {name: ascii(_content_of(each)) for name, each in self.cls.__members__.items()}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
         own = self.details()
@@ -287,7 +292,11 @@ class EnumNode(TypeNode):
                 agreement.lacking[f"{self.text()}.{name}"] = True
             elif own[name] != content:
                 raise OtherType(f"{self.text()}.{name} changed")
-        self._agreed = form.details
+        self._agreed = set(form.details.values())
+
+
+def _content_of(member: Enum) -> Any:
+    return member.value if type(member.value) in (str, int) else {"name": member.name}
 
 
 class LiteralNode(TypeNode):
@@ -330,10 +339,11 @@ class LiteralNode(TypeNode):
         return dict.fromkeys(sorted(map(_label_of, self.values or ())), "")
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
-        if self.values is not None and form.details.keys() - self.details().keys():
+        base = self.parts[""]
+        self._agreed = [*map(base.own_name, form.details)] if isinstance(base, EnumNode) else form.details
+        if self.values is not None and self._agreed - self.details().keys():
             raise OtherType
         super().narrow(form, agreement)
-        self._agreed = form.details
 
 
 def _label_of(value: Any) -> str:

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from paxos_rsm.objects.codec.instances import is_record
 from paxos_rsm.objects.codec.json_places import DumpNotes, JsonPlace, WrongJson
 from paxos_rsm.objects.codec.node import (
     PACK,
@@ -31,7 +32,7 @@ from paxos_rsm.objects.codec.node import (
     WrongValue,
     tag_of,
 )
-from paxos_rsm.objects.codec.records import CLASS_NAME
+from paxos_rsm.objects.codec.records import CLASS_NAME, RecordNode
 from paxos_rsm.objects.codec.scalars import NATIVE, LiteralNode
 
 
@@ -111,7 +112,7 @@ class UnionNode(TypeNode):
         candidates = self._by_class.get(value.__class__) or self._candidates(value)
         if only := candidates[0] if len(candidates) == 1 else None if self.withheld else self._sole:
             return only, only.dump(value, writing)
-        fitting, trial = [], replace(writing, seen=None)
+        fitting, trial = [], replace(writing, seen=None, keeps_meaning=False)
         for each in candidates or [*self.parts.values(), *self.withheld]:
             with suppress(WrongValue):
                 fitting.append((each, each.dump(value, trial)))
@@ -121,7 +122,15 @@ class UnionNode(TypeNode):
         if not fitting:
             raise self.unexpected(value)
         member, content = fitting[0]
-        return member, content if writing.seen is None else member.dump(value, writing)
+        is_unrelated = not candidates and is_record(type(value)) and not issubclass(member.cls, type(value))
+        if writing.keeps_meaning and is_unrelated and self._renames(member, type(value).__name__):
+            raise self.unexpected(value)
+        return member, content if writing == trial else member.dump(value, writing)
+
+    def _renames(self, member: TypeNode, name: str) -> bool:
+        """Whether a record of the class ``name`` would become one of several other classes, by its fields alone."""
+        names = {each.name for each in self._members if isinstance(each, RecordNode)}
+        return len(names) > 1 and member.name in names and member.name != name.partition("[")[0]
 
     def _member_for(self, value: Any) -> TypeNode:
         candidates = self._candidates(value)
@@ -166,7 +175,8 @@ class UnionNode(TypeNode):
             each for each in members if each.name == name or type(content) in each.scalars
         ] or members:
             with suppress(WrongValue):
-                values.append(each.load(content))
+                if not (type(name) is str and self._renames(each, name)):
+                    values.append(each.load(content))
         if not values:
             raise self.unexpected(content)
         if any(each != values[0] for each in values[1:]):

@@ -197,7 +197,7 @@ class _OldCell(CellShape):
             else Shape.adopt(self, value, old, journal)
         )
 
-    def encode(self, record: Any, seen: dict[int, Any]) -> bytes:
+    def encode(self, record: Any, seen: dict[int, Any], _keeps_meaning: bool = False) -> bytes:
         return ENCODE(self._codec.dump(record, seen))
 
     def compared(self, record: Any) -> bytes:

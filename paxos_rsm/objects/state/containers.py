@@ -24,6 +24,7 @@ from typing import Any, ClassVar, Protocol
 
 import msgspec
 
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.journal import Journal, Mutation
 from paxos_rsm.objects.state.portable import as_bytes
 from paxos_rsm.objects.state.safe_messages import safe_to_log
@@ -41,6 +42,7 @@ class ValueShape(Protocol):
 
     is_collection: bool
     has_records: bool
+    exact: type | None
     to_encode: Callable[[Any], Any] | None
 
     def store(self, value: Any, journal: Journal) -> Any:
@@ -48,6 +50,9 @@ class ValueShape(Protocol):
 
     def apply_key(self, key: Any, journal: Journal) -> Any:
         """Returns a new key from an effect as the state keeps it."""
+
+    def converted(self, key: Any) -> Any:
+        """Returns a key as :meth:`store` would, without a journal. Raises an exception if it cannot be stored."""
 
 
 class NodeLocation:
@@ -137,12 +142,26 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         self._removals = 0
         """Number of keys that were taken out of ``content`` during commands."""
 
+    def stored_key(self, key: Any) -> Any:
+        """Returns the key of the entry that storing ``key`` would replace. Returns ``key`` if there is none."""
+        if type(key) is self.key_shape.exact or not self._journal.converts_keys:
+            return key
+        try:
+            converted = key if key in self.content else self.key_shape.converted(key)
+        except (RecursionError, MemoryError):
+            raise
+        except (Exception, NotAgreed):  # also of an enum's `_missing_`
+            return key
+        return converted if converted in self.content else key
+
     def __getitem__(self, key: Any) -> Any:
-        value = self.content[key]
+        if (value := self.content.get(key, MISSING)) is MISSING:
+            value = self.content[key := self.stored_key(key)]
         return value if value is not GONE else self._pending[key]
 
     def get(self, key: Any, default: Any = None) -> Any:
-        value = self.content.get(key, default)
+        if (value := self.content.get(key, MISSING)) is MISSING:
+            value = self.content.get(key := self.stored_key(key), default)
         return value if value is not GONE else self._pending.get(key, default)
 
     def __contains__(self, key: object) -> bool:
@@ -181,7 +200,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
 
     def _add(self, key: Any, value: Any, old: Any, is_applied: bool = False) -> None:
         """Adds a key at the end. ``old`` is its entry in ``content``: MISSING, or GONE if this command deleted it."""
-        if self._journal.notes is not None:
+        if self._journal.converts_keys:
             # Storing may convert the key into an existing one. Effects need that undone exactly; old logs do not.
             key = key if key in self._pending else self.key_shape.store(key, self._journal)
             self._journal.note(self, Mutation.SET, key, value)
@@ -200,7 +219,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         self._pending[key] = value
 
     def __delitem__(self, key: Any) -> None:
-        if self.content[key] is not GONE:
+        if self.content[key := self.stored_key(key)] is not GONE:
             self._set_gone(key)
         elif key in self._pending:
             self._record(setattr, self, "_pending", self._pending.copy())
@@ -325,13 +344,16 @@ class _Anything:
     """A shape that stores every value unchanged."""
 
     is_collection = has_records = False
-    exact = None
+    exact: type | None = None
     to_encode: Callable[[Any], Any] | None = None
 
     def store(self, value: Any, _journal: Journal) -> Any:
         return value
 
     def apply_key(self, key: Any, _journal: Journal) -> Any:
+        return key
+
+    def converted(self, key: Any) -> Any:
         return key
 
 
@@ -572,7 +594,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
             self._record(content.rotate, -index)
             content.rotate(index)
         elif mutation is Mutation.INSERT:
-            self._record(content.__delitem__, index)
+            self._record(content.__delitem__, min(index, len(content)))  # logs of 0.3.0 insert past the end
             content.insert(index, value)
         else:
             self._record(content.__setitem__, index, content[index])

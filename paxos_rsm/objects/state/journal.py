@@ -143,6 +143,16 @@ class Journal:
         self._random_before: tuple[Any, ...] | None = None
         """The state of ``_random`` before the running command, if an earlier one of its transaction has used it."""
 
+    @property
+    def converts_keys(self) -> bool:
+        """Whether a lookup converts a key that it cannot find. Applying the log must give what earlier releases did."""
+        return self.notes is not None or self.changes is READ_ONLY or not self.is_locked
+
+    @property
+    def is_new_command(self) -> bool:
+        """Whether a command runs that may still be refused, unlike a constructor or a command of an old log."""
+        return self.notes is not None or (self.nested > 0 and not self.is_locked)
+
     def record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Records the call that undoes the next change. Raises TypeError outside a command."""
         self.changes.append((undo, arguments))

@@ -16,11 +16,12 @@ from typing import Any, Protocol
 import msgspec
 
 from paxos_rsm.objects.codec.annotations import plain_fields
+from paxos_rsm.objects.codec.in_place import for_command
 from paxos_rsm.objects.codec.instances import field_setter, fields_of
 from paxos_rsm.objects.codec.models import is_model
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.containers import ENCODE, StateNode
-from paxos_rsm.objects.state.journal import ONLY_COMMANDS, Journal, Mutation, View
+from paxos_rsm.objects.state.journal import ONLY_COMMANDS, READ_ONLY, Journal, Mutation, View
 from paxos_rsm.objects.state.locations import Locator, node_in
 from paxos_rsm.objects.state.moves import note_copy
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
@@ -39,7 +40,7 @@ class CellCodec(Protocol):
     is_flat: bool
     """Whether every change of a record shows in its ``__dict__``."""
 
-    def encode(self, record: Any, seen: dict[int, Any]) -> bytes:
+    def encode(self, record: Any, seen: dict[int, Any], keeps_meaning: bool = False, /) -> bytes:
         """Raises TypeError if a record cannot be stored, or has a mutable part whose id is in ``seen``."""
 
     def compared(self, record: Any) -> bytes:
@@ -69,6 +70,8 @@ class Cell(StateNode):
         journal = self._journal
         if self in (loans := journal.loans):
             record = loans[self]
+        elif not self._codec.is_flat and journal.changes is not READ_ONLY:
+            record = loans[self] = for_command(self._codec.record_in, self.content)
         else:
             record = loans[self] = self._codec.record_in(self.content)
             if journal.lent_fields is not None and self._codec.is_flat:
@@ -87,7 +90,7 @@ class Cell(StateNode):
         """Encodes the lent record. Raises TypeError if it cannot be stored, or shares a mutable part with ``seen``."""
         record = self._journal.loans[self]
         try:
-            data = self._codec.encode(record, seen)
+            data = self._codec.encode(record, seen, self._journal.is_new_command)
             if len(data) > NESTING_MAX:
                 check_nesting(data)
         except (AttributeError, ValueError, OverflowError) as error:
@@ -168,7 +171,7 @@ def _encoded(cells: Iterable[Cell], journal: Journal) -> list[tuple[Cell, msgspe
         count = len(seen)
         contents.append((cell, cell.encoded(seen)))
         for part in islice(reversed(seen.values()), len(seen) - count):
-            if type(part) is not part.__class__:  # a collection of the state
+            if type(part) is not part.__class__ and node_in(part) is not None:  # a collection of the state
                 note_copy("A record", part, cell, journal)
     return contents
 

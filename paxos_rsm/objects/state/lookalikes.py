@@ -6,7 +6,7 @@ without the journal. Their base classes keep the behaviour that older logs need.
 
 import operator
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator, Set
 from contextlib import suppress
 from copy import copy, deepcopy
 from types import FunctionType
@@ -226,7 +226,7 @@ class LikeOrderedDict(LikeDict):
         return key, self.pop(key)
 
     def move_to_end(self, key: Any, last: bool = True) -> None:
-        value = TrackedDict.__getitem__(self, key)
+        value = TrackedDict.__getitem__(self, key := self.stored_key(key))
         if last:
             del self[key]
             self._add(key, value, GONE)
@@ -302,6 +302,40 @@ _OWN = {*vars(LikeCounter), *vars(Lookalike), "__init__", "__ne__", "copy"}
 for _name, _method in vars(Counter).items():
     if isinstance(_method, FunctionType) and _name not in _OWN:
         setattr(LikeCounter, _name, _method)
+
+
+def _with_stored_keys(other: Any, stored_key: Callable[[Any], Any]) -> Any:
+    """Returns an operand in which each key that a lookup would convert is the stored one."""
+    if not isinstance(other, Collection):
+        return map(stored_key, other) if isinstance(other, Iterator) else other
+    if all(stored_key(each) is each for each in other):
+        return other
+    if not isinstance(other, Counter):
+        keys = map(stored_key, in_order(other))
+        return LikeSet.from_iterable(keys) if isinstance(other, Set) else keys
+    counts: Counter[Any] = Counter()
+    for key, count in other.items():
+        counts[stored_key(key)] += count
+    return counts
+
+
+def _convert_operands(cls: type, stored_key_of: Callable[[Any], Any], *names: str) -> None:
+    """Makes the methods that compare whole collections find the same keys as a lookup."""
+
+    def converting(method: Any) -> Any:
+        return lambda self, *others: method(
+            self, *[_with_stored_keys(each, stored_key_of(self)) for each in others]
+        )
+
+    for name in (*names, "__or__", "__and__", "__sub__", "__le__", "__eq__"):
+        setattr(cls, name, converting(getattr(cls, name)))
+
+
+_OF_SETS = "__ror__", "__rand__", "__rsub__", "__xor__", "__rxor__"
+_NAMED = "union", "difference", "intersection", "symmetric_difference"
+_convert_operands(LikeSet, operator.attrgetter("elements.stored_key"), *_OF_SETS, *_NAMED)
+_convert_operands(_LikeKeys, operator.attrgetter("_mapping.stored_key"), *_OF_SETS)
+_convert_operands(LikeCounter, operator.attrgetter("stored_key"), "__add__", "__iand__")
 
 
 def hint_about_lookalikes(error: BaseException) -> str:

@@ -18,6 +18,7 @@ from zlib import crc32
 import msgspec
 
 from paxos_rsm.objects.codec.node import (
+    FOR_COMMAND,
     FOR_STATE,
     PACK,
     TRUSTED,
@@ -118,6 +119,9 @@ class Shape(ABC):
     def apply_key(self, key: Any, _journal: Journal) -> Any:
         return key
 
+    def converted(self, key: Any) -> Any:
+        return self.store(key, Journal())
+
     def adopt(self, value: Any, _old: "Shape", journal: Journal) -> Any:
         """Returns a copy of a value that another shape has stored, because the form has changed. Keeps the original."""
         scratch = Journal()
@@ -158,7 +162,7 @@ class _Value(Shape):
             else:
                 node = self._node
                 try:
-                    data = PACK(node.dump(value, FOR_STATE))
+                    data = PACK(node.dump(value, FOR_COMMAND if journal.is_new_command else FOR_STATE))
                 except WrongValue as error:
                     data = self._as_base_class(value, journal, error)
                 if len(data) > NESTING_MAX and node.has_any_depth and journal.is_strict:
@@ -172,6 +176,10 @@ class _Value(Shape):
             raise safe_to_log(TypeError(ONLY_COMMANDS))
         journal.checksum = crc32(data, journal.checksum)
         return stored
+
+    def converted(self, key: Any) -> Any:
+        node = self._node
+        return key if type(key) is node.dumps_as_is else node.load(UNPACK(PACK(node.dump(key, FOR_COMMAND))))
 
     def _as_base_class(self, value: Any, journal: Journal, error: WrongValue) -> bytes:
         """Encodes an initial value with an unlisted subclass, and objects to it. Otherwise raises ``error``."""
@@ -216,9 +224,9 @@ class CellShape(Shape):
     def adopt(self, value: Any, _old: Shape, journal: Journal) -> Any:
         return Cell(journal, self, msgspec.Raw(PACK(self._node.dump(_plain(value), TRUSTED))))
 
-    def encode(self, record: Any, seen: dict[int, Any]) -> bytes:
+    def encode(self, record: Any, seen: dict[int, Any], keeps_meaning: bool = False) -> bytes:
         try:
-            return PACK(self._node.dump(record, Writing(seen=seen)))
+            return PACK(self._node.dump(record, Writing(seen=seen, keeps_meaning=keeps_meaning)))
         except WrongValue as error:
             raise _refusal(self._name, record, error) from None
 

@@ -5,9 +5,10 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
+from paxos_rsm.objects.codec.in_place import IN_PLACE
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
-PLAIN = (list, dict, set, deque)
+PLAIN = (list, dict, set, deque, *IN_PLACE.values())
 REMEDY = "Store it when it is complete, or change the one in the state"
 
 log = logging.getLogger(__name__)
