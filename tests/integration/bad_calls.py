@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from paxos_rsm import Replicated, command, query
+from paxos_rsm.objects.codec.node import NotAgreed
 
 
 class Risky(Replicated):
@@ -136,6 +137,23 @@ class Unloadable(Replicated):
     def add(self, marker: str, server: int) -> int:
         self.fuses.append(Fuse(marker, server))
         return len(self.fuses)
+
+
+class Uncopyable(Replicated):
+    count: int = 0
+
+    @query
+    def poison(self) -> None:
+        """Makes the snapshots of this object fail in the server's process."""
+
+        def refuse(_value):
+            raise NotAgreed
+
+        self._own_journal().definition.shapes["count"].to_encode = refuse
+
+    @command
+    def touch(self) -> None:
+        self.count += 1
 
 
 def _loop():

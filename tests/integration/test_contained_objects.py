@@ -20,7 +20,7 @@ from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
 from paxos_rsm.objects.methods import RETURNED
 from tests.forms import short_or_long
-from tests.integration.bad_calls import FIELDS, Risky, Unloadable, descendants, is_running
+from tests.integration.bad_calls import FIELDS, Risky, Uncopyable, Unloadable, descendants, is_running
 from tests.integration.clients import DEADLINE_S
 from tests.integration.waiting import eventually, same_state, status_now
 
@@ -280,3 +280,14 @@ def test_chaos_with_killed_executors_is_linearizable(monkeypatch, tmp_path, tell
     assert "bank" in result.checks[-1].name
     assert killed
     tell(f"chaos, seed {seed}: {result.checks[-1].summary}; {len(killed)} killed executors")
+
+
+def test_an_object_that_the_server_cannot_copy_fails_alone(new_cluster):
+    cluster = new_cluster(1, objects=OBJECTS | {"bad": "tests.integration.bad_calls:Uncopyable"})
+    cluster.start()
+    client = cluster.client(timeout_s=DEADLINE_S)
+    client.object(Risky, "risky").add("first")  # creates both objects
+    client.object(Uncopyable, "bad").poison()
+    with pytest.raises(CommandFailed, match="NotAgreed"):
+        client.object(Uncopyable, "bad").touch()
+    assert client.object(Risky, "risky").add("a") == 1

@@ -389,6 +389,11 @@ class _Timers(TrackedDict):
         super().__delitem__(timer)
         del self._all[timer]
 
+    def remove_from_index(self) -> None:
+        """Ends the timers of a deleted object. The index may lack some, because 0.3.0 could use an ID twice."""
+        for timer in self:
+            self._all.pop(timer, None)
+
     def clear(self) -> None:
         for timer in self:
             del self._all[timer]

@@ -5,7 +5,7 @@ A *form* is the types and constants of a class, on which all servers must agree.
 
 import json
 import logging
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import chain, count, repeat
 from typing import Any
@@ -29,7 +29,7 @@ from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_to_json
 from paxos_rsm.objects.machine.calls import failure
-from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind
+from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind, as_exception
 from paxos_rsm.objects.machine.forms import FIRST_VERSION
 from paxos_rsm.objects.machine.operations import (
     DELETE,
@@ -312,25 +312,38 @@ class ObjectMachine(StoredObject, RunsRounds):
             journal.assign(self, "quarantined", _all_but(name, self.quarantined))
             journal.assign(self, "_missed", _all_but(name, self._missed))
         if name not in self.quarantined:
-            try:
-                self._patch(effect)
+            if not (error := self._patch_or_undo(effect, mark, self._stops_server)):
                 return
-            except Exception as error:
-                if self._stops_server(error):
-                    raise
-                journal.end(mark, undo=True)
-                if name not in self.quarantined:  # otherwise a load has failed
-                    journal.assign(self, "quarantined", {name: slot} | self.quarantined)
-                    journal.assign(self, "_missed", {name: []} | self._missed)
-                journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
-                fields = {"object": self.name + name, "slot": slot, "error": type(error).__name__}
-                log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
+            if name not in self.quarantined:  # otherwise a load has failed
+                journal.assign(self, "quarantined", {name: slot} | self.quarantined)
+                journal.assign(self, "_missed", {name: []} | self._missed)
+            journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
+            fields = {"object": self.name + name, "slot": slot, "error": error}
+            log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
         if effect.patches and name in self._missed:
             journal.record(self._missed[name].pop)  # its transaction may still fail
             self._missed[name].append(effect.patches)
-        self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
+        rest = msgspec.structs.replace(effect, patches=[])  # a folder still counts its timers
+        self._patch_or_undo(rest, self.begin(), self._stops_server)
 
-    def _stops_server(self, error: Exception) -> bool:
+    def _patch_or_undo(self, effect: Effect, mark: int, is_fatal: Callable[[BaseException], bool]) -> str:
+        """Applies an effect. If that raises, undoes the changes since ``mark``, and returns the exception's name."""
+        cause = ""
+        while True:
+            try:
+                if cause:
+                    self.end(mark, undo=True)
+                else:
+                    self._patch(effect)
+                return cause
+            except (Exception, NotAgreed) as error:
+                if is_fatal(error):
+                    raise as_exception(error)  # noqa: B904
+                if cause:  # skips the step that cannot be undone, usually because its change has failed
+                    self._journal.changes.pop()
+                cause = cause or type(error).__name__
+
+    def _stops_server(self, error: BaseException) -> bool:
         """Whether an effect has failed for lack of memory, or perhaps because of a class that is being deployed."""
         if isinstance(error, MemoryError) or self._rules.lacking_members:
             return True
@@ -343,13 +356,9 @@ class ObjectMachine(StoredObject, RunsRounds):
     def _try_patches(self, name: str, patches: list[Patch]) -> bool:
         """Applies the patches of one effect, or none of them. Returns whether they fit."""
         mark = self.begin()
-        try:
-            self._patch(Effect(RETURNED, patches, [], name, timers_made=vars(self.object)[TIMERS_MADE]))
-        except MemoryError:
-            raise
-        except Exception as error:
-            self.end(mark, undo=True)
-            fields = {"object": self.name + name, "error": type(error).__name__}
+        effect = Effect(RETURNED, patches, [], name, timers_made=vars(self.object)[TIMERS_MADE])
+        if error := self._patch_or_undo(effect, mark, lambda error: isinstance(error, MemoryError)):
+            fields = {"object": self.name + name, "error": error}
             log.error("a logged change still does not fit; it and all later ones are left out", extra=fields)
             return False
         self.end(mark, undo=False)
@@ -373,7 +382,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         try:
             document = None if self.is_deleted else self._latest_document(name)
             return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
-        except Exception as error:
+        except (Exception, NotAgreed) as error:
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
     def _latest_document(self, name: str) -> dict[str, Any] | None:

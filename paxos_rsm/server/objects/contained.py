@@ -21,9 +21,19 @@ import msgspec
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.effects import RoundStart
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.machine.calls import OutOfTime
 from paxos_rsm.objects.machine.copies import CopyFeed, Machines
-from paxos_rsm.objects.machine.executor import WHOLE_BATCH, Executor, Job, JobKind, Objects, Ran, separate
+from paxos_rsm.objects.machine.executor import (
+    WHOLE_BATCH,
+    Executor,
+    Job,
+    JobKind,
+    Objects,
+    Ran,
+    as_exception,
+    separate,
+)
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE_STACK
 from paxos_rsm.server.objects import worker
@@ -97,8 +107,10 @@ class ContainedExecutor(Executor):
     async def _run(self, jobs: list[Job], start: RoundStart, done: Callable[[list[Ran]], None]) -> None:
         try:
             done(await self._outcomes(jobs, start))
-        except Exception as error:
-            self._on_failed(error)
+        except (asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:
+            self._on_failed(as_exception(error))
 
     async def _outcomes(self, jobs: list[Job], start: RoundStart) -> list[Ran]:
         """Runs a round. If the worker hangs or ends, marks the job at fault as stopped and tries a new worker."""
@@ -119,6 +131,11 @@ class ContainedExecutor(Executor):
                 return outcomes
             except (OSError, EOFError, msgspec.DecodeError) as error:
                 state, is_late = self._progress.read(), isinstance(error, TimeoutError)
+            except (Exception, NotAgreed) as error:
+                log.exception("an object cannot be copied to the executor")
+                self._stop_worker()
+                starts, jobs, why = starts + 1, jobs[:1], f"raised {type(error).__name__}"
+                continue
             self._stop_worker()
             why = self._too_slow if is_late else self._cause(state)
             is_killed = not is_late and -state.exit_code in (signal.SIGKILL, signal.SIGTERM)

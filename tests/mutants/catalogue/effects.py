@@ -11,7 +11,7 @@ EQUAL_COPY = "when a round begins, the executor's copy equals the applied state"
 FROM_THE_LOG = "all state comes from the log, and a deployment raises no alarm"
 BOUNDED = "work is bounded, and no session starves another"
 QUARANTINE = "an object cannot stop the store"
-PATCH = "objects.machine.object_machine:ObjectMachine._patch_or_quarantine"
+PATCH = "objects.machine.object_machine:ObjectMachine._patch_or_undo"
 JOBS_OF = "objects.machine.with_objects:StoreWithObjects._jobs_of"
 GATE_TESTS = "tests/unit/core/replica/test_gate.py"
 QUARANTINE_TESTS = "tests/unit/objects/machine/test_quarantine.py"
@@ -158,7 +158,7 @@ EFFECTS = (
     Mutant(
         name="a-bad-effect-stops-the-server",
         at=PATCH,
-        old="self._stops_server(error)",
+        old="is_fatal(error)",
         new="True",
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,
@@ -167,7 +167,7 @@ EFFECTS = (
     Mutant(
         name="half-of-a-bad-effect-stays",
         at=PATCH,
-        old="journal.end(mark, undo=True)",
+        old="self.end(mark, undo=True)",
         new="pass",
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,

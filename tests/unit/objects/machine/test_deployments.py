@@ -6,7 +6,7 @@ import types
 
 import pytest
 
-from paxos_rsm.errors import InvalidArgument, MachineFailed
+from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
 from paxos_rsm.machines.effects import RoundStart, Work
 from paxos_rsm.objects.definition import definition_of
@@ -424,3 +424,14 @@ def test_a_state_of_release_0_3_is_the_same_after_the_switch(monkeypatch, attrib
     assert not servers.machines[0]._rules.is_old
     assert servers.get("self.x[0]") == expected
     servers.call("run", statement)
+
+
+def test_a_renamed_enum_member_works_during_its_deployment(monkeypatch):
+    servers, attribute = Servers(monkeypatch, RECORDS[1], False), "only: Literal[Size.BIG] = Size.BIG"
+    servers.deploy(member="BIG = 2", attribute=attribute)
+    servers.restart(0, member="LARGE = 2; BIG = 2; HUGE = 3", attribute=attribute)
+    servers.call("run", "self.only = Size.LARGE; self.items['a'] = Item('a', Size.LARGE)")
+    assert servers.get("self.items['a'].size.name") == ["LARGE", "BIG"]
+    assert len({machine.digest() for machine in servers.machines}) == 1
+    with pytest.raises(CommandFailed, match="NotAgreed"):
+        servers.get("self.items.update(b=Item('b', Size.HUGE))")

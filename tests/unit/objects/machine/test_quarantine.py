@@ -8,8 +8,12 @@ import pytest
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
+from paxos_rsm.objects.state.containers import ENCODE
+from paxos_rsm.objects.state.effects import Effect, Patch, apply_patches
+from paxos_rsm.objects.state.journal import Mutation
 from tests.unit.objects.machine.buggy_class import BUG, Sales
 from tests.unit.objects.machine.stores import (
     Shelf,
@@ -21,7 +25,7 @@ from tests.unit.objects.machine.stores import (
     result,
     transaction,
 )
-from tests.unit.objects.rounds import AT, effects_of, execute, forms_begun, time_out
+from tests.unit.objects.rounds import AT, effects_of, execute, forms_begun, recorded, time_out
 
 
 @pytest.fixture(params=["shelf", "shelves/a"])
@@ -194,3 +198,56 @@ def test_a_load_gives_the_same_timers_with_and_without_the_quarantine(
     lead(*stores, *(addressed(name, call) for call in load_calls(text)))
     assert healthy.digest() == buggy.digest()
     assert len({sum(each.timer_count() for each in store.objects.values()) for store in stores}) == 1
+
+
+# ---- exceptions while an effect is undone or computed ------------------------------------------------------
+
+
+def test_an_insert_past_the_end_applies_and_can_be_undone():
+    store = new_store()
+    execute(store, [request("shelf", "add", "top")])
+    shelf, insert = store.objects["shelf"], (Mutation.INSERT, 5, ENCODE([7]))
+    for steps in ([insert], [insert, (Mutation.SET, 5, ENCODE([8]))]):
+        assert not shelf.quarantined
+        shelf.apply_effect(Effect(b"", [Patch([b"rows", ENCODE(["top"])], steps)], []).encoded(), AT)
+        assert shelf.object.rows == {"top": [1, 7]}
+    assert shelf.quarantined
+
+
+@pytest.mark.parametrize("error", [KeyError, NotAgreed])
+def test_an_exception_of_the_undo_stops_only_the_object(monkeypatch, name, error):
+    store = new_store()
+    execute(store, [request(name, "add", "top")])
+
+    def fail(state, *arguments):
+        apply_patches(state, *arguments)
+        state["_journal"].record([].pop)
+        raise error
+
+    monkeypatch.setattr("paxos_rsm.objects.machine.object_machine.apply_patches", fail)
+    execute(store, [request(name, "add", "top")])
+    with pytest.raises(CommandFailed, match="quarantined"):
+        result(store.query(request(name, "total")))
+    assert count_in(store, name) == 1
+
+
+def test_two_objects_with_the_same_timer_can_be_deleted():
+    store, names = new_store(), ["shelves/a", "shelves/b"]
+    folder = store.objects["shelves/"]
+    [effect] = recorded(store, [request("shelves/a", "add_later", "top")])
+    for effect.name in "ab":
+        folder.apply_effect(effect.encoded(), AT)
+    assert folder.size()[0] == 2
+    for each in names:
+        execute(store, [addressed(each, DELETE)])
+    assert (folder.size()[0], folder.timer_count(), folder.quarantined) == (0, 0, {})
+
+
+@pytest.mark.parametrize("error", [KeyError, NotAgreed])
+def test_an_exception_of_the_executor_fails_only_its_call(monkeypatch, error):
+    store = new_store()
+    monkeypatch.setattr(store.objects["shelf"], "compute_batch", mock.Mock(side_effect=error))
+    first, second = execute(store, [request("shelf", "add", "top")] * 2)
+    with pytest.raises(CommandFailed, match=error.__name__):
+        result(first)
+    assert result(second) == 1
