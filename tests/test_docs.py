@@ -128,11 +128,10 @@ def test_the_reference_has_every_command_and_flag():
 
 
 def test_the_reference_has_every_exported_name():
-    pages = "".join(page.read_text(encoding="utf-8") for page in references.FOLDER.glob("python/*.md"))
-    listed = {id(pkgutil.resolve_name(path)) for path in re.findall(r"^::: (\S+)", pages, re.MULTILINE)}
-    modules = map(importlib.import_module, {*interface.MODULES, "paxos_rsm.objects", "paxos_rsm.recipes"})
+    listed = {id(pkgutil.resolve_name(path)) for path in interface.DOCUMENTED}
+    modules = [each for each in map(importlib.import_module, interface.MODULES) if hasattr(each, "__all__")]
     missing = {name for each in modules for name in each.__all__ if id(getattr(each, name)) not in listed}
-    assert missing == {"__version__", "models"}
+    assert missing == {"__version__", "models", "pytest_configure"}
 
 
 def test_only_one_page_says_how_to_install_the_package():

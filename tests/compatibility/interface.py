@@ -6,14 +6,17 @@ knows: a function may accept more arguments than before.
 
 import inspect
 import pkgutil
+import re
 from collections.abc import Callable, Iterable, Iterator
 from importlib import import_module
+from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, get_origin
 
 import click
 from google.protobuf import descriptor_pb2
 
+import paxos_rsm
 from paxos_rsm import _proto
 from paxos_rsm.cli import failures
 from paxos_rsm.cli.app import cli
@@ -26,18 +29,13 @@ from paxos_rsm.rpc.services import names_of
 
 __all__ = ["broken", "interface"]
 
-MODULES = (
-    "paxos_rsm",
-    "paxos_rsm.errors",
-    "paxos_rsm.client",
-    "paxos_rsm.machines.base",
-    "paxos_rsm.checker",
-    "paxos_rsm.checker.models",
-    "paxos_rsm.testing",
-    "paxos_rsm.config",
-    "paxos_rsm.celery",
-)
-"""The modules that the documentation names."""
+DOCUMENTED = [
+    path
+    for page in sorted(Path(__file__).parents[2].glob("docs/reference/python/*.md"))
+    for path in re.findall(r"^::: (\S+)", page.read_text(encoding="utf-8"), re.MULTILINE)
+]
+"""The names in the API reference."""
+MODULES = sorted({path.rpartition(".")[0] for path in DOCUMENTED})
 
 CAUGHT_BY = {TimeoutError, ConnectionError, OSError, ValueError, TypeError, RuntimeError, LookupError}
 """Python's exceptions with which programs may catch ours."""
@@ -62,6 +60,12 @@ MADE_BY_CLIENTS = tuple(
         "Lock",
         "Scan",
         "Watch",
+        "client.blocking.ObjectLease",
+        "client.remote_object.EventWatch",
+        "client.remote_object.Object",
+        "objects.leasing.AsyncObjectLease",
+        "objects.remote.AsyncObject",
+        "objects.watching.AsyncEventWatch",
     )
 )
 """Constructors with private parameters. Programs use methods such as ``client.lock(...)``."""
@@ -91,17 +95,25 @@ def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
 def python_names() -> Iterator[str]:
     """Yields modules and classes with their members and bases, and the parameters of everything that can be called."""
     homes: dict[int, str] = {}
-    for module in MODULES:
-        loaded = import_module(module)
-        for name in loaded.__all__:
-            value, path = getattr(loaded, name), f"{module}.{name}"
-            home = homes.setdefault(id(value), path) if callable(value) else path
-            if home != path:
-                yield f"{path} is {home}"
-            elif inspect.isclass(value):
-                yield from class_members(path, value)
-            else:
-                yield described(path, value)
+    for path in public_paths():
+        value = pkgutil.resolve_name(path)
+        home = homes.setdefault(id(value), path) if callable(value) else path
+        if home != path:
+            yield f"{path} is {home}"
+        elif inspect.isclass(value):
+            yield from class_members(path, value)
+        elif ".pytest_plugin." in path or get_origin(value):  # programs call neither fixtures nor annotations
+            yield path
+        else:
+            yield described(path, value)
+
+
+def public_paths() -> list[str]:
+    """Returns the documented names, the exports of their modules, and their short forms in ``paxos_rsm``."""
+    exported = [f"{each}.{name}" for each in MODULES for name in getattr(import_module(each), "__all__", ())]
+    names = [path.rpartition(".")[2] for path in DOCUMENTED]
+    short = [f"paxos_rsm.{name}" for name in names if callable(getattr(paxos_rsm, name, None))]
+    return list(dict.fromkeys([*exported, *DOCUMENTED, *short]))
 
 
 def class_members(path: str, value: type) -> Iterator[str]:
