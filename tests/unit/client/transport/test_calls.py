@@ -107,3 +107,16 @@ async def test_a_response_that_keeps_arriving_is_not_requested_again(start_serve
         one.calls[0].send_data(bytes([byte]))
     assert await task == leases
     assert not two.calls
+
+
+@simulated
+async def test_the_next_call_goes_to_the_server_that_answered_late(start_server):
+    late, silent = await start_server(), await start_server()
+    for server in (late, silent):
+        server.says("LeaseLeases", None)
+    asked = calls(late, silent)
+    task = asyncio.create_task(ask(asked))
+    await until(lambda: silent.calls)
+    late.calls[0].answer(b"")
+    await task
+    assert asked.ring.current == late.endpoint
