@@ -287,10 +287,11 @@ async def play_scenario(world, cluster, scenario, writes):
     follower = world.random.choice([each for each in cluster if each is not leader])
     world.note("overload", f"the leader is {leader.name}, and the chosen follower is {follower.name}")
     catches_up = scenario.trigger in (RESTART, CATCH_UP_FAILOVER)
-    if (
-        catches_up
-    ):  # The follower misses most of its backlog before the limits begin, which saves simulated time.
+    if catches_up:
+        # The follower misses most of its backlog before the limits begin, which saves simulated time.
         follower.kill()
+        await writes.start(1)
+        await world.sleep(LAG_MAX_S)  # Otherwise the log is kept for the old watermarks of the other members.
         for _ in range(scenario.values):
             await writes.start(scenario.value_bytes)
     set_limits(

@@ -55,7 +55,7 @@ FIELDS = {
     "Preparing": Fields(
         "_ballot _configuration _covering _next _best _highest",
         constant="_core _decisions",
-        unused="_asked_at _unanswered _advanced_at",
+        unused="_asked_at _unanswered _advanced_at needs_snapshot",
     ),
     "Leading": Fields(
         "ballot _promised_by _governed is_outgrown _first recovery_end _recovered _change _waiting _waiting_bytes "

@@ -51,6 +51,8 @@ class Preparing:
         """The highest slot in which this node or a report has an entry."""
         self._advanced_at = core.now
         """The tick at which an acceptor last covered more of the log."""
+        self.needs_snapshot = False
+        """Whether an acceptor has compacted slots that this node lacks."""
 
     # ---- asking ----------------------------------------------------------------------------------------------
 
@@ -105,6 +107,7 @@ class Preparing:
         wanted = self._wanted_from(sender)
         if message.compacted_through >= message.first:
             # These slots are not covered (rule 5). Other acceptors may cover them, or a snapshot is needed.
+            self.needs_snapshot |= message.compacted_through > self._core.log.decided_through
             self._decisions.compacted(sender, message.compacted_through)
         elif message.first <= wanted:
             self._cover(sender, wanted, message)

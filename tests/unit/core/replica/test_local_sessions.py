@@ -440,3 +440,16 @@ def test_a_frame_that_the_leader_splits_is_kept_until_each_command_has_a_result(
     for seq in answered:
         sessions.applied(Executed(NUMBER, seq, [b"result"], seq + 1))
     assert (not session.pending) is is_finished
+
+
+def test_the_leader_probes_for_resent_frames_because_its_full_gate_may_drop_them():
+    sessions = make(1 << 20, 1 << 20)
+    session, _ = opened(sessions)
+    for seq in (1, 2, 3):
+        session.submit(bytes(BULK_BYTES), seq, 1)
+    for outcome in (Gap(NUMBER, 2, 1), Executed(NUMBER, 1, [b""], 2), Gap(NUMBER, 3, 2)):
+        sessions.applied(outcome)
+    take(sessions)
+    sessions.ticks.now += 5
+    sessions.tick(5, is_queued=True)
+    assert [decode_frame(each).first_seq for each in take(sessions)] == [4]
