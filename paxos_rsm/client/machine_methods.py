@@ -28,7 +28,9 @@ log = logging.getLogger("paxos_rsm.client.async_client")  # programs may filter 
 class MachineMethods(ClientBase):
     async def submit(self, command: bytes, *, timeout_s: float | None = None) -> bytes:
         """Executes a command on the servers' state machine, exactly once, and returns its result."""
-        return await self._session.submit(_checked_bytes(command), self._timeout(timeout_s))
+        return await self._session.submit(
+            _checked_bytes(command), self._timeout(timeout_s), needs_store=False
+        )
 
     async def query(
         self, request: bytes, *, serializable: bool = False, wait_s: float = 0, timeout_s: float | None = None
@@ -77,6 +79,13 @@ class MachineMethods(ClientBase):
         return AsyncObject(_ObjectCalls(self), cls, name, serializable, timeout_s, namespace.of_objects)
 
 
+def submit_to_store(
+    client: MachineMethods, command: bytes, timeout_s: float | None = None
+) -> Awaitable[bytes]:
+    """Like ``client.submit``, but fails with InvalidArgument if the servers have no key-value store."""
+    return client._session.submit(command, client._timeout(timeout_s))  # noqa: SLF001
+
+
 class _ObjectCalls:
     """The client's interface for an AsyncObject. It returns futures, which saves a coroutine for each command."""
 
@@ -90,7 +99,8 @@ class _ObjectCalls:
             self.submit = client.submit  # type: ignore[method-assign]
 
     def submit(self, command: bytes, *, timeout_s: float | None = None) -> Awaitable[bytes]:
-        return self._submit(command, self._timeout(timeout_s))
+        # A zero byte precedes the name of an object, and named objects exist only alongside the store.
+        return self._submit(command, self._timeout(timeout_s), needs_store=command.startswith(b"\0"))
 
     async def read(
         self, request: bytes, *, serializable: bool = False, timeout_s: float | None = None

@@ -44,7 +44,7 @@ class Caller:
         self.session = session
 
     def submit(self, name, timeout_s=LONG_S):
-        return self.session.submit(raw(name), timeout_s)
+        return self.session.submit(raw(name), timeout_s, needs_store=False)
 
     def query(self, serializable=False, timeout_s=LONG_S, request=b"raw:"):
         return self.session.query(request, serializable, timeout_s)
