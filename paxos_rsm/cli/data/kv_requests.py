@@ -25,6 +25,7 @@ async def execute(
     """Sends a request to the store, as a query if it only reads. ``request`` is a message, or its fields."""
     from paxos_rsm._proto import kv_pb2 as pb
     from paxos_rsm.client.commands import open_result
+    from paxos_rsm.client.machine_methods import submit_to_store
 
     requests: dict[str, Any] = {kind: request}
     command = pb.KvCommand(**requests)
@@ -32,7 +33,7 @@ async def execute(
     if kind == "range" or (kind == "txn" and _reads_only(command.txn)):
         raw = await client.query(data, timeout_s=timeout_s)
     else:
-        raw = await client.submit(data, timeout_s=timeout_s)
+        raw = await submit_to_store(client, data, timeout_s)
     return getattr(open_result(raw, kind), kind)
 
 
