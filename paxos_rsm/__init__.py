@@ -194,4 +194,7 @@ def __getattr__(name: str) -> "Any":
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__, *_HOMES})
+    from importlib.util import find_spec
+
+    # pydoc reads every listed name, and fails on one whose extra is missing.
+    return sorted({*globals(), *__all__, *(_OF_OBJECTS if find_spec("msgspec") else ())})

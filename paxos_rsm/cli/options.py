@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from paxos_rsm.cli.failures import MissingSubcommand
 from paxos_rsm.cli.repeated_options import warn_of_dropped_values
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, parse_address, secure_url
 from paxos_rsm.util.special_files import is_stream
@@ -265,7 +266,9 @@ class SectionOption(click.Option):
         self.section = section
 
     def resolve_envvar_value(self, ctx: click.Context) -> str | None:
-        return unquoted(super().resolve_envvar_value(ctx) or "") or None
+        # The Option of click 8.2 turns a switch on for any text in its named variable, even "false".
+        text = click.Parameter.resolve_envvar_value(self, ctx) or super().resolve_envvar_value(ctx)
+        return unquoted(text or "") or None
 
 
 class ListOption(SectionOption):
@@ -381,6 +384,11 @@ COMMAND_HINTS = {
 
 class HelpfulGroup(SectionCommand, click.Group):
     """A group of commands (``lease grant``). Suggests a similar name for a mistyped command."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            raise MissingSubcommand(ctx.get_help(), ctx)  # click 8.1 would exit with 0
+        return super().parse_args(ctx, args)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.format_commands(ctx, formatter)

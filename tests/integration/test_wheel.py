@@ -62,8 +62,11 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
     run(*install, "--disable-pip-version-check", wheel, cwd=tmp_path)
     (packages,) = tmp_path.glob("venv/lib/python*/site-packages")
     (installed,) = Distribution.discover(name="paxos-rsm", path=[str(packages)])
-    for_cli = {each.name for each in required(installed, "cli")}
-    link_into(packages, for_cli)
+    assert "cli" in installed.metadata.get_all("Provides-Extra")
+    without_extras = {each.name for each in required(installed)}
+    link_into(packages, without_extras)
+    documented = run(python, "-c", "from paxos_rsm import *; help('paxos_rsm')", cwd=tmp_path)
+    assert "class AsyncClient" in documented
 
     # The installed package is complete, and runs a server.
     found = run(
@@ -80,7 +83,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert cluster.terminate() == {"n1": 0}
 
     # With the extra `objects`, it runs the README's examples.
-    link_into(packages, {each.name for each in required(installed, "objects")} - for_cli)
+    link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
     (tmp_path / "reader").mkdir()
     with PortHolder() as holder, closing(Reader(tmp_path / "reader", holder.take_row(6)[0])) as reader:
         reader.environment["PATH"] = f"{python.parent}:{reader.environment['PATH']}"
@@ -98,11 +101,11 @@ def test_the_ways_to_install_that_the_manual_names(tmp_path, monkeypatch):
     clone = tmp_path / "clone"
     run("git", "clone", "-q", ROOT, clone, cwd=tmp_path)
     run("make", "setup", "build", cwd=clone)
-    from_git, from_wheel = re.findall(r"`(pip install [^`]+\[cli\][^`]*)`", text)
+    from_clone, from_git, from_wheel = re.findall(r"\| `(pip install [^`]+)`", text)
     monkeypatch.setenv("URL", f"file://localhost{clone}")  # pip 23.0 needs a host
     pip_of_clone = clone / ".venv/bin/pip"
     commands = [clone / ".venv/bin/paxos-rsm"]
-    for name, typed in (("git", from_git), ("wheel", from_wheel)):
+    for name, typed in (("folder", from_clone), ("git", from_git), ("wheel", from_wheel)):
         run(sys.executable, "-m", "venv", "--without-pip", name, cwd=tmp_path)
         python = tmp_path / name / "bin/python"
         run("bash", "-ec", typed.replace("pip", f"{pip_of_clone} --python {python}", 1), cwd=clone)

@@ -11,8 +11,11 @@ from paxos_rsm.cli.quick import version_line
 from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, summary
 
 SECTION = "Other flags of etcd (also with experimental-, where etcd has that)"
-OPTIONAL_VALUE = {"is_flag": False, "flag_value": "true"}
-"""Attributes of a switch, which may be given without a value, as in etcd."""
+OPTIONAL_VALUE: dict[str, Any] = {"is_flag": False, "flag_value": "true"}
+"""Attributes of a switch, which may be given without a value, as in etcd.
+
+Do not add a default, or click 8.3.0 and 8.3.1 require the value.
+"""
 
 _NAMES = {f"etcd_{number}": name for number, name in enumerate(ETCD_FLAGS)}
 """Maps the name of a click parameter to etcd's flag."""

@@ -192,6 +192,7 @@ def _run_many(
     began = time.monotonic()
     columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
     console = Console(stderr=True)
+    console.quiet = not console.is_terminal  # before rich 14.3, a disabled bar prints an empty line
     # Without auto_refresh there is no thread, which could hold a lock at the moment of a fork.
     with Progress(
         *columns, console=console, auto_refresh=False, transient=True, disable=not console.is_terminal
