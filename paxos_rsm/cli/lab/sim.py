@@ -16,11 +16,11 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import GlobalOptions, Parsed, UserPath, WholeRange, option, subcommand
-from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.output import print_json, print_table, warn
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.campaign import Campaign, run_campaign
 from paxos_rsm.lab.engine.coverage import MODULES
-from paxos_rsm.lab.engine.faults import FAULTS
+from paxos_rsm.lab.engine.faults import FAULTS, FAULTS_MISSED
 from paxos_rsm.lab.engine.minimize import minimize
 from paxos_rsm.lab.engine.runner import Simulate, cores, results
 from paxos_rsm.lab.sim.member_run import SEEDS_PER_PROCESS, MemberRun, pin
@@ -215,6 +215,8 @@ def _run_many(
             f"{len(campaign.failures)} of {campaign.seeds} seeds failed; to examine one: "
             f"`paxos-rsm sim {campaign.failures[0][0].options} --minimize --trace`"
         )
+    if campaign.missed_seeds == campaign.seeds:
+        warn(FAULTS_MISSED)
     if covered and campaign.unreached:
         raise Failure(
             f"{len(campaign.unreached)} faults or branches never occurred in {campaign.seeds} seeds: run more seeds "
@@ -281,6 +283,8 @@ def _run_one(
     if result.failure is None:
         note = "" if keep_in is None else ": nothing was kept, because --pin only keeps failing runs"
         click.echo(f"passed{note}")
+        if result.faults_missed:
+            warn(FAULTS_MISSED)
         return
     if keep_in is not None and isinstance(run, MemberRun):
         click.echo(f"kept as {pin(keep_in, run, result.failure)}")

@@ -28,9 +28,12 @@ class Campaign(Generic[R]):
     fired: Counter[str] = field(default_factory=Counter)
     branches: Counter[str] = field(default_factory=Counter)
     failures: list[tuple[R, SimFailure]] = field(default_factory=list)
+    missed_seeds: int = 0
+    """Number of seeds in which no fault hit a process of the program."""
 
     def add(self, run: R, result: SimResult) -> None:
         self.seeds += 1
+        self.missed_seeds += result.faults_missed
         self.events += result.events
         self.simulated_s += result.simulated_s
         self.fired += result.fired

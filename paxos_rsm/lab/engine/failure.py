@@ -49,5 +49,7 @@ class SimResult:
     """Simulated seconds that a program took."""
     begun_s: Mapping[str, float] = field(default_factory=dict)
     """Simulated time of the last start of each fault in a program."""
+    faults_missed: bool = False
+    """Whether faults were on, but none hit a process of the program."""
     branches: Mapping[str, int] = field(default_factory=dict)
     """Number of times that each branch was reached, if a campaign counts them."""

@@ -10,6 +10,12 @@ from random import Random
 from types import MappingProxyType
 from typing import NamedTuple
 
+FAULTS_MISSED = (
+    "no fault hit a process of your program in any seed, so its recovery was not tested. Faults start seconds of "
+    "simulated time apart. Keep the processes working for longer before world.heal(), run more seeds, or call "
+    "process.kill() after a random delay"
+)
+
 
 def rng_for(seed: int, purpose: str) -> Random:
     """Returns a separate random generator for one purpose of a seed.

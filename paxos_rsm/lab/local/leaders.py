@@ -1,7 +1,7 @@
 """Waits for the leader of running servers, in a coroutine."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from paxos_rsm.client.members import ask_members
 from paxos_rsm.lab.local.errors import LocalClusterError
@@ -10,7 +10,12 @@ POLL_INTERVAL_S = 0.02
 STATUS_TIMEOUT_S = 2.0
 
 
-async def wait_for_leader(endpoints: Sequence[str], followers: int, timeout_s: float) -> str:
+async def wait_for_leader(
+    endpoints: Sequence[str],
+    followers: int,
+    timeout_s: float,
+    is_isolated: Callable[[str], bool] = lambda name: False,
+) -> str:
     """Waits until a leader has at least ``followers`` followers, itself included. Returns its name."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
@@ -18,7 +23,7 @@ async def wait_for_leader(endpoints: Sequence[str], followers: int, timeout_s: f
         rows = await ask_members(endpoints, STATUS_TIMEOUT_S)
         for row in rows:
             following = [each for each in rows if each.leader == row.name and each.ballot == row.ballot]
-            if row.role == "leader" and len(following) >= followers:
+            if row.role == "leader" and len(following) >= followers and not is_isolated(row.name):
                 return row.name
         if loop.time() >= deadline:
             states = "; ".join(

@@ -8,6 +8,7 @@ import asyncio
 import gc
 import logging
 import os
+import warnings
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import closing
 from dataclasses import replace
@@ -18,7 +19,7 @@ from typing import Any
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.lab.engine.failure import SimResult
-from paxos_rsm.lab.engine.faults import PROGRAM_FAULTS, rng_for
+from paxos_rsm.lab.engine.faults import FAULTS_MISSED, PROGRAM_FAULTS, rng_for
 from paxos_rsm.lab.engine.loop import Process
 from paxos_rsm.lab.engine.machine import Machine
 from paxos_rsm.lab.engine.minimize import minimize
@@ -115,6 +116,11 @@ class World(WorldBase):
         """The kinds of faults that have occurred, each with the time when it last started."""
         return self._faults.begun
 
+    @property
+    def faults_missed(self) -> bool:
+        """Whether faults are on, but none has hit a process of the program so far."""
+        return self._faults.have_missed
+
 
 def simulate_program(
     program: Program,
@@ -133,14 +139,22 @@ def simulate_program(
 
     Raises ProgramFailed for the first seed that fails. Before raising, it spends up to ``minimize_s`` of real time
     looking for a smaller set of faults that causes the same failure. Raises ConfigError for an unknown fault.
+    Issues a UserWarning if all seeds pass, but no fault has hit a process of the program in any of them.
     """
     name = getattr(program, "__name__", "program")
     first = ProgramRun(0, program_faults(faults), faults_end_s, timeout_s, name)
     runs = (replace(first, seed=seed) for seed in (range(seeds) if isinstance(seeds, int) else seeds))
     simulate = program_simulator({name: program})
+    failed, missed = None, []
     with closing(results(simulate, runs, jobs=cores())) as finished:
-        failed = next(((run, result) for run, result in finished if result.failure is not None), None)
+        for run, result in finished:
+            if result.failure is not None:
+                failed = run, result
+                break
+            missed.append(result.faults_missed)
     if failed is None:
+        if missed and all(missed):
+            warnings.warn(FAULTS_MISSED, stacklevel=2)
         return
     original, result = failed
     _, smallest = minimize(simulate, original, result, jobs=cores(), seconds=minimize_s)
@@ -190,5 +204,6 @@ def _simulate_seed(program: Program, sites: PatchSites, run: ProgramRun, traced:
     except Exception as error:
         result.failure = explain(run.before(result.begun_s), error, world.events)
     result.simulated_s = world.now
+    result.faults_missed = world.faults_missed
     result.trace = world.events.all_lines if traced else []
     return result

@@ -27,6 +27,10 @@ DRIFT = 0.045
 SLOW_LINK_BYTES_PER_S = 100e3, 1e6
 ON_DISKS = ("slow-disk", "full-disk", "bit-rot")
 """Faults that only affect servers."""
+ON_CLOCKS = frozenset({"clocks", "drift"})
+"""Faults that affect every machine from its start."""
+INTERRUPTING = frozenset(PROGRAM_FAULTS) - {*ON_DISKS, *ON_CLOCKS, "slow-network"}
+"""Faults that hit one of the user's processes or its connections."""
 
 
 class Faults:
@@ -90,6 +94,16 @@ class Faults:
             supervised.thaw()
             supervised.start()
 
+    @property
+    def have_missed(self) -> bool:
+        """Whether faults are on, but none has hit a user's process. If none could, a fault of a server counts."""
+        if ON_CLOCKS.issuperset(self._names) or not self._end_s:
+            return False
+        targets = [each for each in self._processes if not each.is_server]
+        if targets and INTERRUPTING.intersection(self._names):
+            return not any(each.has_met_fault for each in targets)
+        return not self.fired and not any(each.has_met_fault for each in self._processes)
+
     def _when_fault_ends(self, callback: Callable[[], None]) -> None:
         """Schedules ``callback`` after the random duration of a fault. Skips it if the world is healed by then."""
 
@@ -124,7 +138,9 @@ class Faults:
             victims = [each for each in victims if each.machine.cluster is not None]
         if victims:
             self.fired[name] += 1
-            self._injectors[name](self._random.choice(victims))
+            victim = self._random.choice(victims)
+            victim.has_met_fault |= name in INTERRUPTING
+            self._injectors[name](victim)
         self._schedule_next()
 
     def _freeze_lease_holder(self) -> None:

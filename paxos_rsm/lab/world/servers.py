@@ -73,8 +73,16 @@ class SimulatedCluster:
         return AsyncClient(self.endpoints, **options)
 
     async def wait_for_leader(self, timeout_s: float = 60.0) -> str:
-        """Waits until all servers follow one leader. Returns its name."""
-        return await wait_for_leader(self.endpoints, len(self), timeout_s)
+        """Waits until all servers follow one leader that is not cut off from the majority. Returns its name."""
+        network = self._world.network
+        earlier_cuts = set(network.cuts)  # waiting for the end of later ones would change recorded runs
+
+        def is_isolated(name: str) -> bool:
+            cuts, leader = earlier_cuts & network.cuts, self[name].machine
+            linked = sum(cuts.isdisjoint({(leader, peer), (peer, leader)}) for peer in self._machines)
+            return linked <= len(self) // 2
+
+        return await wait_for_leader(self.endpoints, len(self), timeout_s, is_isolated)
 
     async def add(self, client: AsyncClient) -> Supervised:
         """Adds a member and starts its server on a new machine. It becomes a voter once it has caught up."""

@@ -33,6 +33,9 @@ class Supervised:
         self.machine = machine
         self.process: Process
         self.on_error: Callable[[BaseException], None] | None = None
+        self.is_server = machine.cluster is not None
+        self.has_met_fault = False
+        """Whether it was killed or frozen, or a random fault has hit its connections."""
         self._world = world
         self._main = main
         self._arguments = arguments
@@ -66,12 +69,14 @@ class Supervised:
         """Kills the process like SIGKILL. No ``finally`` block runs, and its connections are closed."""
         if self.is_running:
             self._world.note(self.name, "killed")
+            self.has_met_fault = True
             self.process.kill()
 
     def lose_power(self) -> None:
         """Switches the machine off. Unsynced data may be lost, and peers are not notified."""
         if self.is_running:
             self._world.note(self.name, "loses its power")
+            self.has_met_fault = True
             self.machine.is_up = False
             self.process.kill(silently=True)
             self.machine.disk.lose_power()
@@ -80,6 +85,7 @@ class Supervised:
         """Stops the process like SIGSTOP. Its connections stay open."""
         if self.is_running and not self.process.is_frozen:
             self._world.note(self.name, "frozen")
+            self.has_met_fault = True
             self.process.freeze()
 
     def thaw(self) -> None:

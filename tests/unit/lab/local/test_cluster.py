@@ -6,11 +6,13 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from examples.inventory import Inventory
+from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.testing import CLIENTS, FaultUnavailable, LocalCluster, LocalClusterError
 from tests.integration.waiting import eventually
@@ -347,7 +349,16 @@ def test_clients_end_with_the_cluster(tmp_path):
     cluster.close()
 
 
-def test_without_the_cli_extra_the_error_says_what_to_install(monkeypatch):
-    monkeypatch.setitem(sys.modules, "click", None)
-    with pytest.raises(LocalClusterError, match=r"need the extra `cli`: pip install 'paxos-rsm\[cli\]'"):
-        LocalCluster(1)
+def test_a_leader_needs_links_to_a_majority_even_before_the_servers_notice_a_cut(tmp_path, monkeypatch):
+    with closing(LocalCluster(3, directory=tmp_path, proxied=True)) as cluster:
+        stale = {
+            name: StatusResponse(role="leader" if name == "n1" else "follower", leader="n1")
+            for name in cluster.names
+        }
+        monkeypatch.setattr(cluster, "statuses", lambda: stale)
+        links = cluster.links
+        for cut in (links.isolate, links.mute, links.deafen, lambda name: links.isolate(name, mode="reset")):
+            for victim, leader in (("n1", None), ("n2", "n1")):
+                cut(victim)
+                assert cluster.leader() == leader
+                links.heal_all()

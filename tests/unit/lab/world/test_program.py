@@ -62,7 +62,7 @@ def test_a_forked_run_does_not_finalize_garbage_of_its_parent(monkeypatch):
     gc.collect()
     Garbage()
     monkeypatch.setattr(os, "fork", fork_and_collect)
-    simulate_program(sleep, seeds=[1])
+    simulate_program(sleep, seeds=[1], faults=())
     assert gc.isenabled()
 
 

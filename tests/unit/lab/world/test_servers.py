@@ -82,3 +82,15 @@ def test_real_servers_support_power_loss_machines_objects_and_member_changes():
         times_are_as_usual_in_objects,
         servers_join_and_are_removed,
     )
+
+
+@pytest.mark.slow
+def test_wait_for_leader_does_not_return_an_isolated_server():
+    async def program(world):
+        cluster = await world.cluster(3)
+        old = cluster[await cluster.wait_for_leader()]
+        world.network.separate([old.machine], [each.machine for each in cluster])
+        world.loop.after(3, world.network.cuts.clear)
+        assert await cluster.wait_for_leader() != old.name
+
+    play(program)
