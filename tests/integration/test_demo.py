@@ -1,6 +1,7 @@
 """``paxos-rsm demo`` runs to its end."""
 
 import os
+import re
 import subprocess
 import sys
 import time
@@ -27,4 +28,5 @@ def test_demo(tell, flags):
     tell(f"demo ended after {time.monotonic() - began:.1f} s")
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "no acknowledged write was lost" in ended.stdout
+    assert len(set(re.findall(r"^ +\d+  (\d+\.\w{4}|-) ", ended.stdout, re.MULTILINE))) > 1, "one ballot"
     assert "Traceback" not in ended.stderr

@@ -20,7 +20,7 @@ from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
-ENDLESS = re.compile("python examples/worker.py")
+ENDLESS = re.compile("python examples/worker.py|paxos-rsm log --follow")
 ELSEWHERE = {"make": "", "etcdctl": "etcdctl", "curl": "curl"}
 """Commands that need other programs, or the whole repository."""
 OWN_CLASS = re.compile(r"class (\w+)\(Replicated\)")
@@ -171,6 +171,12 @@ def test_the_command_line_prints_what_its_page_shows(reader):
             assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
         else:
             reader.shell(block)
+
+
+def test_the_slot_log(reader):
+    reader.read("docs/operate/log.md")
+    for text in ("put greeting (5 bytes)", "del stock/ --prefix", '"key_text": "greeting"'):
+        assert text in reader.printed
 
 
 def test_the_simulators(reader):

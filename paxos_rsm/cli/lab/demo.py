@@ -17,6 +17,8 @@ import click
 from rich.console import Console
 from rich.markup import escape
 
+from paxos_rsm.cli.diagnose.log import LogPager
+from paxos_rsm.cli.diagnose.log_lines import entry_lines, heading
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.lab.cluster import EndedBySignal, raising_on_signals
 from paxos_rsm.cli.options import option, subcommand
@@ -34,6 +36,8 @@ STEP_TIMEOUT_S = 20.0
 WRITES_BEFORE = 500
 """Acknowledged writes to wait for before each step: kill the leader, restart it, compare the servers."""
 READ_AT_ONCE = 512
+SLOTS_SHOWN = 3
+"""Slots of the log to show on each side of the change of leader."""
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 """Runs a coroutine to its end, like ``asyncio.run``."""
@@ -163,7 +167,10 @@ def run_demo(story: Story, cluster: LocalCluster, run: Run, factory: ChannelFact
             writer.wait_for(WRITES_BEFORE)
             story.print(f"{len(writer.times_ms):,} writes acknowledged")
         with story.step(f"kill -9 {cluster[leader].pid}: {leader}, the leader, dies"):
-            _kill_leader(story, cluster, leader, writer)
+            successor = _kill_leader(story, cluster, leader, writer)
+        with story.step(f"paxos-rsm log: {successor} continues the log with a higher ballot"):
+            # The writer occupies the shared event loop, so this call uses the built-in transport.
+            asyncio.run(_show_log(story, cluster[successor].endpoint))
         with story.step(f"restart {leader} with the data on its disk"):
             cluster[leader].start()
             cluster.wait_until(
@@ -197,7 +204,8 @@ async def _write_and_read(story: Story, endpoints: Mapping[str, str], one: str, 
     story.print(f"get greeting         through {other}, a follower   hello")
 
 
-def _kill_leader(story: Story, cluster: LocalCluster, leader: str, writer: SteadyWriter) -> None:
+def _kill_leader(story: Story, cluster: LocalCluster, leader: str, writer: SteadyWriter) -> str:
+    """Kills the leader, and returns its successor once that has acknowledged writes."""
     killed_at_ms = time.monotonic() * 1e3
     cluster[leader].kill()
     following = cluster.wait_for_leader(STEP_TIMEOUT_S)
@@ -207,6 +215,18 @@ def _kill_leader(story: Story, cluster: LocalCluster, leader: str, writer: Stead
         f"{following} is the new leader; writes were interrupted for at most [bold]{gap_ms:.0f} ms[/]"
     )
     story.print(f"{len(writer.times_ms):,} writes acknowledged")
+    return following
+
+
+async def _show_log(story: Story, endpoint: str) -> None:
+    """Prints the slots around the first one with the highest ballot."""
+    entries = [entry async for entry in LogPager([endpoint], CLIENT_TIMEOUT_S).since(0)]
+    rounds = [entry.ballot.round for entry in entries]
+    change, last_slot = rounds.index(max(rounds)), entries[-1].slot
+    story.print(heading(last_slot))
+    for entry in entries[max(0, change - SLOTS_SHOWN) : change + SLOTS_SHOWN]:
+        first, *others = entry_lines(entry, last_slot)
+        story.print(escape(first) + (f" and {len(others)} more" if others else ""))
 
 
 def _same_state(cluster: LocalCluster) -> tuple[int, str] | None:

@@ -10,6 +10,10 @@ RIGHT = [
     "PAXOS_RSM_BENCH_IN_FLIGHT",
     "PAXOS_RSM_CHECK_HISTORY_KEY",
     "PAXOS_RSM_LOCK_KEY",
+    "PAXOS_RSM_WATCH_VALUE",
+    "PAXOS_RSM_LOG_LEVEL",
+    "PAXOS_RSM_LOG_LEVEL_CLUSTER",
+    "PAXOS_RSM_LOG_FROM",
     "PAXOS_RSM_SHIM",
     "PAXOS_RSM_SERVICE_HOST",
     "PAXOS_RSM_CLIENT_SERVICE_PORT",
@@ -35,6 +39,12 @@ def test_a_server_names_every_variable_without_effect():
     given = [*RIGHT, "PAXOS_RSM_FOLDER"]
     assert list(without_effect(cli, given, name_all=False)) == []
     assert list(without_effect(cli, given, name_all=True)) == ["the variable PAXOS_RSM_FOLDER has no effect"]
+
+
+def test_the_name_of_a_command_does_not_hide_an_unknown_variable():
+    for name in ("PAXOS_RSM_LOG_FILE", "PAXOS_RSM_SNAPSHOT_FOLDER"):
+        (warning,) = without_effect(cli, [name], name_all=True)
+        assert name in warning
 
 
 def test_a_misspelled_variable_of_etcd_is_named():

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxos_rsm._proto.admin_pb2 import LogResponse
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.lab import demo
 from paxos_rsm.cli.lab.cluster import EndedBySignal
@@ -74,12 +75,22 @@ class FakeCluster:
         return {name: SimpleNamespace(applied_slot=9, digest=found) for name, found in self.digests.items()}
 
 
+async def fake_log(*_, **__):
+    """The ballot changes at slot 10."""
+    commands = [{"op": "put", "key": b"k", "session": 7}] * 2
+    entries = [
+        {"slot": slot, "ballot": {"round": 1 + slot // 10}, "commands": commands} for slot in range(1, 20)
+    ]
+    return LogResponse(entries=entries)
+
+
 @pytest.fixture
 def cluster(client, monkeypatch):
     """Gives the demo a fake cluster, and makes it write less and faster."""
     monkeypatch.setattr(demo, "WRITES_BEFORE", 60)
     monkeypatch.setattr(demo, "WRITES_PER_S", 2000)
     monkeypatch.setattr(demo, "STEP_TIMEOUT_S", 5.0)
+    monkeypatch.setattr("paxos_rsm.cli.diagnose.log.ask", fake_log)
     fake = FakeCluster()
     monkeypatch.setattr(demo, "LocalCluster", lambda size, options: fake)
     return fake
@@ -105,6 +116,8 @@ def test_the_demo_kills_and_restarts_the_leader_and_verifies_every_write(cluster
         "n2:2379  process 102 leader",
         "kill -9 102: n2, the leader, dies",
         "n3 is the new leader; writes were interrupted for at most",
+        "entry\n     7  1.0000  put k",
+        "12  2.0000  put k  [session 7] and 1 more\n\n",
         "n1  applied slot 9  digest ab",
         f"{len(written) - 1:,} of {len(written) - 1:,} found, each executed once",
         "no acknowledged write was lost; finished in",

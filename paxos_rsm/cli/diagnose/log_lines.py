@@ -1,0 +1,90 @@
+"""Formats the entries of the slot log, as text and as JSON."""
+
+from base64 import b64encode
+from contextlib import suppress
+from itertools import groupby
+from typing import TYPE_CHECKING, Any
+
+from paxos_rsm.cli.output import ballot_text, escaped, text_of
+from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.util.printable import printable
+
+if TYPE_CHECKING:
+    from paxos_rsm._proto.admin_pb2 import LoggedCommand, LoggedEntry
+
+KEY_CHARS_MAX = 200
+"""Characters of a key after which the text format shortens it."""
+
+
+def heading(last_slot: int) -> str:
+    return _row("slot", "ballot", "entry", last_slot)
+
+
+def entry_lines(entry: "LoggedEntry", last_slot: int, *, as_hex: bool = False) -> list[str]:
+    """Returns a line for each command. ``last_slot`` determines the width of the first column."""
+    texts = [] if entry.commands else ["no-op"]
+    for (op, user), group in groupby(entry.commands, lambda command: (command.op, command.user)):
+        commands = list(group)
+        if (
+            op.endswith("_session") and not user and len(commands) > 1
+        ):  # each server opens several at its start
+            texts.append(f"{op.removesuffix('_session')} {len(commands)} sessions")
+        else:
+            texts += [_command_text(command, as_hex) + _origin(command) for command in commands]
+    return [_row(str(entry.slot), ballot_text(entry.ballot) or "-", text, last_slot) for text in texts]
+
+
+def _row(slot: str, ballot: str, text: str, last_slot: int) -> str:
+    return f"{slot:>{max(len('slot'), len(str(last_slot)))}}  {ballot:7} {printable(text)}"
+
+
+def _origin(command: "LoggedCommand") -> str:
+    known = [f"{name} {value}" for name in ("session", "user") if (value := getattr(command, name))]
+    return f"  [{', '.join(known)}]" if known else ""
+
+
+def _command_text(command: "LoggedCommand", as_hex: bool) -> str:
+    if command.HasField("conditions"):
+        parts = [_counted(command.conditions, "condition")]
+        for label, branch in (("", command.success), ("else ", command.failure)):
+            if branch:
+                parts.append(label + ", ".join(_operation_text(each, as_hex) for each in branch))
+        return f"txn: {'; '.join(parts)}"
+    size = f"({_counted(command.size_bytes, 'byte')})" if command.HasField("size_bytes") else ""
+    return f"{_operation_text(command, as_hex)} {size}".rstrip()
+
+
+def _operation_text(command: "LoggedCommand", as_hex: bool) -> str:
+    """Returns an operation as it appears inside a transaction."""
+    if command.HasField("conditions"):
+        return f"({_command_text(command, as_hex)})"
+    key, end = (
+        escaped(each) if as_hex else text_of(each, KEY_CHARS_MAX) for each in (command.key, command.range_end)
+    )
+    if command.range_end == ALL_FROM:
+        end = "--from-key"
+    elif command.range_end == prefix_end(command.key):
+        end = "--prefix"
+    op = command.op.replace("keep_alive", "keep-alive").replace("_", " ")
+    return " ".join(filter(None, (op, command.subject, key, end)))
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def entry_json(entry: "LoggedEntry") -> dict[str, Any]:
+    commands = list(map(_command_json, entry.commands))
+    return {"slot": entry.slot, "ballot": ballot_text(entry.ballot), "kind": entry.kind, "commands": commands}
+
+
+def _command_json(command: "LoggedCommand") -> dict[str, Any]:
+    shown: dict[str, Any] = dict.fromkeys(("op", "key", "key_text"))
+    for field, value in command.ListFields():
+        if isinstance(value, bytes):
+            shown[field.name] = b64encode(value).decode()
+            with suppress(UnicodeDecodeError):
+                shown[f"{field.name}_text"] = value.decode()
+        else:
+            shown[field.name] = value if isinstance(value, str | int) else list(map(_command_json, value))
+    return shown
