@@ -89,7 +89,7 @@ class Journal:
 
     __slots__ = (  # every command reads them, and slots are faster
         *("changes", "unsettled", "notes", "nested", "loans", "saved", "stored_collections", "armed"),
-        *("is_locked", "is_strict", "edition", "all_are_newest", "sizes", "deletes"),
+        *("is_locked", "is_used_locally", "is_strict", "edition", "all_are_newest", "sizes", "deletes"),
         *("definition", "copies", "lent_fields", "checks_constraints"),
         *("at", "time_ms", "has_read_time", "checksum", "_random", "_random_before", "_views", "view_count"),
     )
@@ -100,6 +100,8 @@ class Journal:
         self.unsettled: list[Callable[[], None]] = []  # called at the end of the outermost command
         self._views: WeakSet[View] = WeakSet()
         self.view_count = 0  # views created so far, which is also the number of the newest
+        self.is_used_locally = False
+        """Whether a command was called outside of a server. Until then, the constructor may be running."""
         self.is_locked = False
         """Whether only the log may start commands."""
         self.is_strict = False
@@ -145,8 +147,8 @@ class Journal:
 
     @property
     def converts_keys(self) -> bool:
-        """Whether a lookup converts a key that it cannot find. Applying the log must give what earlier releases did."""
-        return self.notes is not None or self.changes is READ_ONLY or not self.is_locked
+        """Whether a lookup converts a key that it cannot find. Replays and initial values keep their results."""
+        return self.notes is not None or self.changes is READ_ONLY or self.is_used_locally
 
     @property
     def is_new_command(self) -> bool:
@@ -203,12 +205,13 @@ class Journal:
         """Lets only the log start commands from now on."""
         self.stored_collections.log_changes()
         self.end(-1)
-        self.is_locked = True
+        self.is_locked, self.is_used_locally = True, False
 
     def begin(self) -> int:
         """Begins a command that the program or another command calls. Returns its mark for :meth:`end`."""
         if self.is_locked and self.changes is READ_ONLY:
             raise safe_to_log(TypeError("a query cannot call a command"))
+        self.is_used_locally = not self.is_locked
         return self.begin_from_log()
 
     def begin_from_log(self) -> int:

@@ -21,7 +21,7 @@ from paxos_rsm.objects.codec.instances import field_setter, fields_of
 from paxos_rsm.objects.codec.models import is_model
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.containers import ENCODE, StateNode
-from paxos_rsm.objects.state.journal import ONLY_COMMANDS, READ_ONLY, Journal, Mutation, View
+from paxos_rsm.objects.state.journal import ONLY_COMMANDS, Journal, Mutation, View
 from paxos_rsm.objects.state.locations import Locator, node_in
 from paxos_rsm.objects.state.moves import note_copy
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
@@ -70,7 +70,7 @@ class Cell(StateNode):
         journal = self._journal
         if self in (loans := journal.loans):
             record = loans[self]
-        elif not self._codec.is_flat and journal.changes is not READ_ONLY:
+        elif not self._codec.is_flat and journal.is_new_command:
             record = loans[self] = for_command(self._codec.record_in, self.content)
         else:
             record = loans[self] = self._codec.record_in(self.content)

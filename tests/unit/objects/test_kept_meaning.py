@@ -143,3 +143,19 @@ def test_a_log_without_effects_replays_as_it_was_written():
     for _ in range(2):
         call(machine, "book", ID)
     assert (machine.object.totals, machine.object.groups) == ({str(ID): 5}, {})
+
+
+def test_a_constructor_gives_the_initial_values_on_which_old_logs_build():
+    class Seeded(Books):
+        totals: dict[str, int]
+
+        def __init__(self):
+            for _ in range(2):
+                self.totals[ID] = self.totals.get(ID, 0) + 5
+            lines = self.orders[str(ID)].lines
+            lines += self.cart
+
+    seeded = Seeded()
+    assert (seeded.totals, seeded.orders[str(ID)].lines) == ({str(ID): 5}, [])
+    seeded.run("self.totals[ID] += 5")
+    assert seeded.totals[ID] == 10
