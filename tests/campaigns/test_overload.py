@@ -74,3 +74,21 @@ def test_the_cluster_and_its_clients_leave_the_only_server_with_narrow_links(is_
         assert began < writes.slow_at < began + within_s
 
     play(program)
+
+
+def test_a_view_at_a_lagging_server_shows_its_age():
+    async def program(world, cluster, writes):
+        leader = await cluster.wait_for_leader()
+        narrow = next(each for each in cluster if each.name != leader)
+        endpoints = dict(zip([each.name for each in cluster], cluster.endpoints, strict=True))
+        view = await AsyncClient([endpoints[narrow.name]]).view("last")
+        set_limits(world, cluster, BURST, [narrow])
+        writer = AsyncClient([endpoints[leader]])
+        for key in [*["big"] * 30, "last"]:
+            await writer.put(key, b"v" * 100_000)
+        await world.sleep(10)
+        assert (len(view), view.age_s > 8) == (0, True)
+        await world.sleep(8)
+        assert (len(view), view.age_s < 2) == (1, True)
+
+    play(program, clients=1)
