@@ -55,10 +55,10 @@ def sent_frames(stage):
     """Returns a list that gets every frame with commands that the server sends from now on."""
     frames, send = [], local(stage).send
 
-    def record(data):
-        if isinstance(frame := decode_frame(data), Frame) and frame.commands:
+    def record(session, pending):
+        if isinstance(frame := decode_frame(pending.frame), Frame) and frame.commands:
             frames.append(frame)
-        send(data)
+        send(session, pending)
 
     local(stage).send = record
     return frames
