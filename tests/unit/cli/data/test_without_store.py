@@ -60,3 +60,10 @@ def test_the_library_refuses_them_and_keeps_the_session(raw):
 
     asyncio.run(main())
     assert received(raw) == [b"5", b"5"]
+
+
+def test_operations_on_the_unnamed_object_are_refused(raw, tmp_path):
+    (tmp_path / "state").write_text("{}")
+    assert "no such object" in refused("object", "delete", "", code=1)
+    assert "no such object" in refused("object", "load", "", str(tmp_path / "state"), code=1)
+    assert not received(raw)
