@@ -1,5 +1,6 @@
 """Formats the entries of the slot log, as text and as JSON."""
 
+import shlex
 from base64 import b64encode
 from contextlib import suppress
 from itertools import groupby
@@ -58,15 +59,19 @@ def _operation_text(command: "LoggedCommand", as_hex: bool) -> str:
     """Returns an operation as it appears inside a transaction."""
     if command.HasField("conditions"):
         return f"({_command_text(command, as_hex)})"
-    key, end = (
-        escaped(each) if as_hex else text_of(each, KEY_CHARS_MAX) for each in (command.key, command.range_end)
-    )
+    key, end = map(escaped if as_hex else _key_text, (command.key, command.range_end))
     if command.range_end == ALL_FROM:
         end = "--from-key"
     elif command.range_end == prefix_end(command.key):
         end = "--prefix"
     op = command.op.replace("keep_alive", "keep-alive").replace("_", " ")
     return " ".join(filter(None, (op, command.subject, key, end)))
+
+
+def _key_text(key: bytes) -> str:
+    """Quotes a key with a space, which would otherwise look like the two ends of a range."""
+    text = text_of(key, KEY_CHARS_MAX)
+    return shlex.quote(text) if b" " in key else text
 
 
 def _counted(count: int, noun: str) -> str:
