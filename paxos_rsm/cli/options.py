@@ -316,14 +316,16 @@ class SectionCommand(click.Command):
             flags = {name for each in self.params if getattr(each, "is_flag", False) for name in each.opts}
             end = args.index("--") if "--" in args else len(args)
             args = [*_plain_flags(args[:end], flags), *args[end:]]
-        has_arguments = any(isinstance(each, click.Argument) for each in self.params)
+        arguments = {f"--{each.name}": each for each in self.params if isinstance(each, click.Argument)}
         try:
             warn_of_dropped_values(ctx, args)
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
             if suggestion := OPTION_HINTS.get(error.option_name):
                 hint = f"did you mean {suggestion!r}?"
-            elif error.possibilities or not has_arguments:
+            elif argument := arguments.get(error.option_name):
+                hint = f"give {argument.human_readable_name} as an argument, without {error.option_name}"
+            elif error.possibilities or not arguments:
                 raise
             else:
                 hint = f"an argument that starts with a dash needs -- before it: {ctx.command_path} --"

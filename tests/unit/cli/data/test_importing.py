@@ -89,6 +89,7 @@ def test_a_lease_that_appears_meanwhile_stops_the_import_and_a_repetition_comple
     result = run("import", "-", stdin=numbered(200))
     assert (result.exit_code, stored(server)[b"k199"].lease) == (1, 7)
     assert "'k199'" in result.stderr
+    assert "confirmed 128 of 200" in result.stderr
     server.execute(DeleteRange(b"k199"))
     assert run("import", "-", stdin=numbered(200)).output == "72 created, 0 updated, 128 unchanged\n"
 
@@ -135,3 +136,10 @@ def test_needs_only_the_permissions_for_its_keys(server):
     line = "--user", "ann:secret", "import", "-"
     assert "'z'" in refused(*line, stdin=numbered(200, z="1"), code=1)
     assert shown(*line, stdin=numbered(200, a="1"))["created"] == 201
+
+
+def test_an_at_sign_is_part_of_the_file_name(server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert "without @" in refused("import", "@keys", code=1)
+    (tmp_path / "@keys").write_text(numbered(1))
+    assert shown("import", "@keys")["created"] == 1
