@@ -4,7 +4,7 @@
     python -m benchmarks.overload --only links --rounds 1 --peer-transport grpcio
 
 links  Links of 10 Mbit/s carry a steady load of 30 %. The burst is 5 MB at once, in values of 50 kB.
-cpu    The steady load is 50 % of the system's own throughput with values of 200 bytes. For 5 s it rises to 200 %.
+cpu    The steady load is 50 % of the system's own throughput with values of 200 bytes. For 5 s it rises to 400 %.
 
 Each run has a new cluster of three servers. Puts go to its first leader through etcd's API, on a fixed schedule. They
 time out after 5 s and are not retried. The recovery lasts from the end of the burst to the last put that was due and
@@ -47,7 +47,7 @@ from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path, etcd_versi
 PUT_METHOD = "/etcdserverpb.KV/Put"
 LINK_BYTES_PER_S = 1_250_000
 LINK_LOAD, LINK_VALUE_BYTES, LINK_BURST_PUTS = 0.3, 50_000, 100
-CPU_LOAD, CPU_BURST_LOAD, CPU_BURST_S = 0.5, 2.0, 5.0
+CPU_LOAD, CPU_BURST_LOAD, CPU_BURST_S = 0.5, 4.0, 5.0
 CALIBRATION_IN_FLIGHT, CALIBRATION_S = 256, 1.5
 CONNECTIONS = 8
 PAUSE_S = 0.005

@@ -51,6 +51,7 @@ LEFT_OUT = {
 NOT_FROM_OUTSIDE = {
     "etcd.revision_notes:_read": "reads the server's own file, and ignores an invalid one",
     "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
+    "client.transport.credentials:Credentials._postpone_others_if_healthy": "reads one enum, and ignores anything else",
     "core.codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
     "core.transport.grpcio_peers:_serve": "passes this server's own responses to grpcio",
     "rpc.grpcio_channel:GrpcioCall._requests": "passes this process's own requests to grpcio",
