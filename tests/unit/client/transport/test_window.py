@@ -361,3 +361,10 @@ def test_traces_go_with_their_commands_each_time(driver):
     assert traces() == ["trace a", "trace b"]
     driver.lose()
     assert traces() == ["trace a", "trace b"]
+
+
+def test_executed_commands_are_resent_in_a_separate_frame(driver):
+    driver.add("a", "b", "c")
+    driver.sent()
+    driver.lose(next_seq=3)
+    assert driver.sent() == [(1, "a b"), (3, "c")]

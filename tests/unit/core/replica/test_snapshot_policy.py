@@ -69,3 +69,12 @@ def test_a_lost_snapshot_ends_its_compaction(policy, monkeypatch):
     assert policy.compact_to == 48
     policy.lost(newest=0)
     assert policy.compact_to == 0
+
+
+@pytest.mark.parametrize(("is_alive", "compacted"), [(True, 20), (False, 48)])
+def test_the_log_is_kept_for_a_live_peer_that_fetches_a_snapshot_elsewhere(policy, node, is_alive, compacted):
+    node.log.compacted_through = 20
+    node.election.peers[2] = Mock(decided_through=5)
+    node.election.fresh.return_value = is_alive
+    policy.taken(50, size=1)
+    node.compact.assert_called_once_with(compacted)
