@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from multiprocessing import get_context
 from typing import Any
 
-from benchmarks.peers.stores import Store, both_stores
+from benchmarks.peers.stores import Store, all_stores
 from benchmarks.run import cpu_s
 from paxos_rsm._proto import kv_pb2, lock_pb2
 from paxos_rsm.wire.channel import Channel
@@ -167,7 +167,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=2_000)
     parser.add_argument("--hand-overs", type=int, default=200, help="how often the lock is passed on")
     given = parser.parse_args()
-    with both_stores() as stores:
+    with all_stores() as stores:
         for store in stores:
             for phase, figures in measure(store, given).items():
                 told = ", ".join(f"{key} {value:g}" for key, value in figures.items())

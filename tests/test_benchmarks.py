@@ -70,3 +70,8 @@ def test_latencies_of_failed_calls_are_refused():
     assert latencies_ms("1000000\t200\t2500\n1600000\t200\t700\n") == [0.7, 2.5]
     with pytest.raises(RuntimeError, match="1 of 2 calls failed"):
         latencies_ms("1000000\t200\t900\n1600000\t-1\t100\n")
+
+
+def test_another_checkout_gets_a_column_but_is_not_a_peer():
+    row = Row("puts/s", {"earlier": [900], OURS: [300], ETCD: [200]}, higher_is_better=True)
+    assert line(row, ["earlier", OURS]) == "| puts/s | 900 (900–900) | 300 (300–300) | 1.50 |"

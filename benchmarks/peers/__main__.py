@@ -2,6 +2,7 @@
 
     make bench-peers ETCD=path                          # about nine minutes; writes the main rows into the manual
     python -m benchmarks.peers --only locks --rounds 1
+    python -m benchmarks.peers --beside ../earlier      # adds a column for another checkout
 
 Each system has three servers that sync their logs to the same disk. All run at the same time and take turns.
 """
@@ -18,8 +19,9 @@ from pathlib import Path
 from shutil import which
 
 import paxos_rsm
+from benchmarks.peers.checkouts import add_beside
 from benchmarks.peers.locks import lock_rows
-from benchmarks.peers.table import Row, manual_rows, markdown, with_table
+from benchmarks.peers.table import SYSTEMS, Row, manual_rows, markdown, with_table
 from benchmarks.peers.unary import call_rows
 from benchmarks.peers.zookeeper import CLASSPATH, zookeeper_version
 from tests.etcd.real_etcd import etcd_path, etcd_version
@@ -64,6 +66,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5, help="samples per figure and system (default: 5)")
     parser.add_argument("--seconds", type=float, default=2.0, help="duration of each load (default: 2)")
+    add_beside(parser)
     either = parser.add_mutually_exclusive_group()
     either.add_argument("--only", choices=PARTS, help="measure one part of the table")
     either.add_argument("--page", type=Path, metavar="FILE", help="also write the main rows into this page")
@@ -78,8 +81,8 @@ def main() -> None:
     rows: list[Row] = []
     for part in parts:
         print(f"measuring {part}", file=sys.stderr)
-        rows += PARTS[part](given.rounds, given.seconds)
-    print(markdown(described, rows))
+        rows += PARTS[part](given.rounds, given.seconds, given.beside)
+    print(markdown(described, rows, [*(each.name for each in given.beside), *SYSTEMS]))
     if given.page is not None:
         table = markdown(described, manual_rows(rows))
         given.page.write_text(with_table(given.page.read_text(encoding="utf-8"), table), encoding="utf-8")

@@ -8,12 +8,14 @@ import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from functools import partial
 from multiprocessing import get_context
+from pathlib import Path
 
-from benchmarks.peers.stores import TIMEOUT_S, Store, both_stores, take_turns
+from benchmarks.peers.checkouts import import_from
+from benchmarks.peers.stores import ROOT, TIMEOUT_S, Store, all_stores, take_turns
 from benchmarks.peers.table import ETCD, ZOOKEEPER, Row
 from benchmarks.peers.zookeeper import zookeeper
 from paxos_rsm import AsyncClient, Client
@@ -123,27 +125,34 @@ def sample(
     }
 
 
-def lock_rows(rounds: int, seconds: float) -> Iterator[Row]:
-    pool = ProcessPoolExecutor(PROCESSES, mp_context=get_context("spawn"))
-    with both_stores() as (ours, etcd), zookeeper() as ensemble, pool:
-        clients: dict[str, tuple[Callable[[Job], Cycles], Store]] = {
-            ZOOKEEPER: (with_kazoo, ensemble),
-            ETCD: (with_aetcd, etcd),
-            "Client": (with_client, ours),
-            "AsyncClient": (with_async_client, ours),
+def pool_of(checkout: Path) -> Executor:
+    return ProcessPoolExecutor(PROCESSES, get_context("spawn"), import_from, (checkout,))
+
+
+def lock_rows(rounds: int, seconds: float, beside: Sequence[Path]) -> Iterator[Row]:
+    with all_stores(beside) as (ours, *others, etcd), zookeeper() as ensemble, ExitStack() as stack:
+        pool = stack.enter_context(pool_of(ROOT))
+        clients: dict[str, tuple[Executor, Callable[[Job], Cycles], Store]] = {
+            ZOOKEEPER: (pool, with_kazoo, ensemble),
+            ETCD: (pool, with_aetcd, etcd),
+            "Client": (pool, with_client, ours),
+            "AsyncClient": (pool, with_async_client, ours),
         }
+        for checkout, store in zip(beside, others, strict=True):
+            clients[store.name] = stack.enter_context(pool_of(checkout)), with_client, store
         # The JVM compiles only code that has run thousands of times. Separate locks get there sooner.
         for endpoint in (ensemble.leader(), ensemble.follower()):
             load(pool, with_kazoo, endpoint, [f"warm-{n}" for n in range(PROCESSES)], WARM_UP_LOADS * seconds)
-        for client, store in clients.values():
-            load(pool, client, store.follower(), ["warm"] * PROCESSES, seconds)
+        for workers, client, store in clients.values():
+            load(workers, client, store.follower(), ["warm"] * PROCESSES, seconds)
 
         for where, find in (("leader", Store.leader), ("follower", Store.follower)):
             measures = {
-                name: partial(sample, pool, client, partial(find, store), seconds)
-                for name, (client, store) in clients.items()
+                name: partial(sample, workers, client, partial(find, store), seconds)
+                for name, (workers, client, store) in clients.items()
             }
             for figure, samples in take_turns(rounds, measures).items():
-                for name in ("Client", "AsyncClient"):
-                    systems = {ours.name: samples[name], ETCD: samples[ETCD], ZOOKEEPER: samples[ZOOKEEPER]}
+                for name, versions in (("Client", others), ("AsyncClient", [])):
+                    systems = {each.name: samples[each.name] for each in (etcd, ensemble, *versions)}
+                    systems[ours.name] = samples[name]
                     yield Row(f"`{name}` at the {where}: {figure}", systems, figure.endswith("/s"))

@@ -5,18 +5,20 @@ Every server runs in its own session, because Linux may share the CPU between se
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Self
+from pathlib import Path
+from typing import Any, Self
 
 import grpc
 
 from benchmarks.peers.table import ETCD, OURS
 from paxos_rsm._proto import maintenance_pb2
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.etcd.real_etcd import RealEtcd, etcd_path
 
+ROOT = Path(__file__).resolve().parents[2]
 SERVERS = 3
 TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
@@ -29,8 +31,8 @@ class Store:
     """Process id by endpoint."""
 
     @classmethod
-    def of_cluster(cls, cluster: LocalCluster) -> Self:
-        return cls(OURS, {str(each.endpoint): each.pid for each in cluster if each.pid is not None})
+    def of_cluster(cls, cluster: LocalCluster, name: str = OURS) -> Self:
+        return cls(name, {str(each.endpoint): each.pid for each in cluster if each.pid is not None})
 
     @classmethod
     def of_etcd(cls, etcd: RealEtcd) -> Self:
@@ -61,12 +63,18 @@ class Store:
         return bool(answer.leader == answer.header.member_id)
 
 
+def cluster_of(checkout: Path, **options: Any) -> LocalCluster:
+    """Returns a cluster that runs the code of a checkout. Its servers start as in production, not by a fork."""
+    environment = {"PYTHONPATH": str(checkout), "PYTHONSAFEPATH": "1"}
+    return LocalCluster(SERVERS, command=server_command(), environment=environment, **options)
+
+
 @contextmanager
-def both_stores() -> Iterator[list[Store]]:
-    """Runs our cluster, and etcd's if it is installed."""
+def all_stores(beside: Sequence[Path] = ()) -> Iterator[list[Store]]:
+    """Runs our cluster, one for each other checkout, and etcd's if it is installed."""
     with ExitStack() as stack:
-        cluster = stack.enter_context(LocalCluster(SERVERS))
-        stores = [Store.of_cluster(cluster)]
+        stores = [Store.of_cluster(stack.enter_context(cluster_of(ROOT)))]
+        stores += [Store.of_cluster(stack.enter_context(cluster_of(each)), each.name) for each in beside]
         if etcd_path() is not None:
             etcd = stack.enter_context(RealEtcd(SERVERS, start_new_session=True))
             stores.append(Store.of_etcd(etcd))

@@ -40,22 +40,30 @@ def significant(value: float) -> str:
     return f"{rounded:,.{max(0, 2 - math.floor(math.log10(rounded or 1)))}f}"
 
 
-def line(row: Row) -> str:
+def cell(values: Sequence[float]) -> str:
+    """Returns the median, followed by the range."""
+    median, lowest, highest = (significant(pick(values)) for pick in (statistics.median, min, max))
+    return f"{median} ({lowest}–{highest})"
+
+
+def line(row: Row, columns: Sequence[str] = SYSTEMS) -> str:
     """Returns a line of the table. The ratio is that of the printed medians, so that a reader can check it."""
-    cells, medians = dict.fromkeys(SYSTEMS, "–"), {}
+    cells, medians = dict.fromkeys(columns, "–"), {}
     for system, values in row.samples.items():
-        median, lowest, highest = (significant(pick(values)) for pick in (statistics.median, min, max))
-        cells[system] = f"{median} ({lowest}–{highest})"
-        medians[system] = float(median.replace(",", ""))
-    ours = medians.pop(OURS)
-    ratio = ours / (max if row.higher_is_better else min)(medians.values())
+        cells[system] = cell(values)
+        medians[system] = float(significant(statistics.median(values)).replace(",", ""))
+    peers = [medians[each] for each in (ETCD, ZOOKEEPER) if each in medians]
+    ratio = medians[OURS] / (max if row.higher_is_better else min)(peers)
     is_worse = ratio < 1 if row.higher_is_better else ratio > 1
-    return f"| {row.title} | {' | '.join(cells.values())} | {ratio:.2f}{', worse' * is_worse} |"
+    return (
+        f"| {row.title} | {' | '.join(cells[each] for each in columns)} | {ratio:.2f}{', worse' * is_worse} |"
+    )
 
 
-def markdown(conditions: str, rows: Sequence[Row]) -> str:
-    head = f"| | {' | '.join(SYSTEMS)} | ratio to the best peer |"
-    return "\n".join([conditions, "", head, "|---|---|---|---|---|", *map(line, rows)])
+def markdown(conditions: str, rows: Sequence[Row], columns: Sequence[str] = SYSTEMS) -> str:
+    head = f"| | {' | '.join(columns)} | ratio to the best peer |"
+    rule = "|---" * (len(columns) + 2) + "|"
+    return "\n".join([conditions, "", head, rule, *(line(row, columns) for row in rows)])
 
 
 def manual_rows(rows: Sequence[Row]) -> list[Row]:

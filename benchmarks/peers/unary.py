@@ -11,7 +11,7 @@ import re
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,7 +19,7 @@ from shutil import which
 
 import grpc
 
-from benchmarks.peers.stores import TIMEOUT_S, Store, both_stores, take_turns
+from benchmarks.peers.stores import TIMEOUT_S, Store, all_stores, take_turns
 from benchmarks.peers.table import Row
 from benchmarks.run import cpu_s
 from paxos_rsm._proto import kv_pb2, lease_pb2
@@ -196,8 +196,8 @@ def throughput(
     return found
 
 
-def call_rows(rounds: int, seconds: float) -> Iterator[Row]:
-    with both_stores() as stores:
+def call_rows(rounds: int, seconds: float, beside: Sequence[Path]) -> Iterator[Row]:
+    with all_stores(beside) as stores:
         for store in stores:
             for batch in range(10):
                 call(store.leader(), "KV/Txn", puts(b"page/%d/" % batch, 100, b"v" * 1000))
