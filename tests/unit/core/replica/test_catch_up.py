@@ -228,7 +228,7 @@ def test_a_large_state_is_written_when_the_log_has_a_quarter_of_its_size():
         seq += 1
         client.submit(seq, bytes(100))
         servers.run()
-    assert size // 4 <= servers[1].snapshot_policy.bytes_since_snapshot < size // 4 + 200
+    assert 0.75 * (size // 4) <= servers[1].snapshot_policy.bytes_since_snapshot < size // 4 + 200
 
 
 def test_the_log_is_kept_for_a_silent_peer_only_if_all_that_it_lacks_fits():

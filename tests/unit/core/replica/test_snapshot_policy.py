@@ -18,7 +18,7 @@ def node():
     """Has applied 100 slots."""
     slots = dict.fromkeys(range(1, 101), Mock(entry=ENTRY))
     log = Mock(slots=slots, compacted_through=0, released_through=100, waits_for_state=False)
-    return Mock(log=log, compacted_through=0, election=Mock(peers={}))
+    return Mock(me=1, log=log, compacted_through=0, election=Mock(peers={}))
 
 
 @pytest.fixture
@@ -40,7 +40,18 @@ def entries_until_due(policy):
 def test_the_threshold_follows_the_size_of_the_state(policy, state, freed, threshold):
     policy.restored(1, state * ENTRY_BYTES)
     policy.state_shrank(freed * ENTRY_BYTES)
-    assert entries_until_due(policy) == threshold
+    assert 0.75 * threshold <= entries_until_due(policy) <= threshold
+
+
+def test_members_stagger_their_snapshots_and_are_never_late(policy, node):
+    def entries(member, slot):
+        node.me = member
+        policy.restored(slot, 4 * 80 * ENTRY_BYTES)
+        return entries_until_due(policy)
+
+    rounds = [{entries(member, slot) for member in (1, 2, 3)} for slot in range(1, 51)]
+    assert set().union(*rounds) == set(range(61, 81))
+    assert sum(len(each) == 3 for each in rounds) > 35
 
 
 def test_entries_applied_during_a_snapshot_count_for_the_next(policy):
@@ -48,7 +59,7 @@ def test_entries_applied_during_a_snapshot_count_for_the_next(policy):
     policy.begin()
     policy.applied(ENTRY)
     policy.taken(50, size=1)
-    assert entries_until_due(policy) == 7
+    assert policy.bytes_since_snapshot == ENTRY_BYTES
 
 
 def test_no_snapshot_is_due_without_a_state(policy, node):
