@@ -11,7 +11,8 @@ The recipe and the key names are etcd's, so etcd's own locks and elections work 
    highest token and refuses lower ones is safe even from a holder that was paused and does not know yet that its lease
    has expired.
 3. Each contender watches the key before its own, so a release wakes up one of them. It then checks again, because the
-   deleted key may have belonged to a contender that gave up. Near the front, a client needs no such read.
+   deleted key may have belonged to a contender that gave up. Near the front, a client needs no such read: it gets
+   all deletions together, once there are enough to admit it.
 
 Read ``queue_entries`` first: it has the transactions that change a queue. ``lock_queue`` reads a queue and waits in it.
 ``kept_alive`` renews a lease and reports its loss.

@@ -36,8 +36,15 @@ class Admission:
 
     def blockers(self, ahead: Sequence[pb.KeyValue]) -> list[pb.KeyValue]:
         """Returns the entries in ``ahead`` of which one must leave before the next is admitted. Empty if none must."""
-        counted = [each for each in ahead if not (self.reads and each.value.endswith(READING))]
+        counted = self._counted(ahead)
         return counted[: self.limit] if len(counted) >= self.limit else []
+
+    def departures_needed(self, ahead: Iterable[pb.KeyValue]) -> int:
+        """Returns how many of the entries in ``ahead`` must leave before the next is admitted."""
+        return max(0, len(self._counted(ahead)) - self.limit + 1)
+
+    def _counted(self, ahead: Iterable[pb.KeyValue]) -> list[pb.KeyValue]:
+        return [each for each in ahead if not (self.reads and each.value.endswith(READING))]
 
     def admitted(self, front: Iterable[pb.KeyValue]) -> list[pb.KeyValue]:
         """Returns the entries that are admitted if they have this rule. ``front`` has the oldest entries, in order."""
