@@ -216,6 +216,39 @@ def test_locks_exclude_a_client_of_the_release_at_a_server_of_the_release(new_cl
         assert reader.lost.wait(DEADLINE_S)
 
 
+CONTENDER = """
+import sys
+from paxos_rsm.client import Client
+with Client(sys.argv[1], timeout_s=60) as kv, kv.lock("l", ttl_s=60):
+    kv.put("served", "older")
+"""
+
+
+@pytest.mark.parametrize(
+    ("release", "is_server_older"), [(RELEASES[0], True), ("d85793ef", True), ("d85793ef", False)]
+)
+async def test_waiters_of_both_versions_share_a_queue(new_cluster, older, monkeypatch, is_server_older):
+    """Our waiter defers its watch behind a waiter of the release. An older server must ignore that request."""
+    monkeypatch.setattr("paxos_rsm.client.coordination.waiters.FOLLOW_S", 10 * DEADLINE_S)
+    cluster = new_cluster(1)
+    (server,) = cluster
+    if is_server_older:
+        run_from(server, older)
+    cluster.start()
+    command = [sys.executable, "-P", "-c", CONTENDER, server.endpoint]
+    async with asyncio.timeout(DEADLINE_S), AsyncClient(server.endpoint, timeout_s=DEADLINE_S) as kv:
+        async with kv.lock("l"), kv.watch(prefix="l/") as entries:
+            theirs = await asyncio.create_subprocess_exec(
+                *command, env=os.environ | {"PYTHONPATH": str(older)}
+            )
+            await anext(entries)
+            ours = asyncio.create_task(kv.lock("l").acquire())
+            await anext(entries)
+        await ours
+        assert (await kv.get("served")).value == b"older"
+        assert await theirs.wait() == 0
+
+
 @pytest.mark.parametrize("release", RELEASES[:2])
 def test_run_every_uses_the_clock_of_an_older_server_or_fails_if_it_reports_none(new_cluster, release, older):
     """The job exits with its scheduled time, which ends ``run_every``."""
