@@ -60,6 +60,7 @@ def _decode_command(data):
         raise Answered("BAD_COMMAND")
     # An unknown field in front prevents the fast path. The result must be the same.
     require(codec.decode_command(b"\xf8\x07\x01" + data) == command, "the two ways of decoding differ")
+    require(codec.decode_checked(data) == (check(command) or command), "the two ways of checking differ")
     return _checked(command)
 
 
@@ -87,6 +88,9 @@ def _decode_request(data):
     command = codec.request_from_pb(request)
     again = codec.decode_command(codec.command_from_request(request))
     require(again == command, "the log would have another command than the checked one")
+    if type(request) is kv_pb2.TxnRequest:
+        plain = codec.plain_request(kv_pb2.KvCommand.TXN_FIELD_NUMBER, data[1:])
+        require(plain in (None, check(command) or command), "the two ways of checking differ")
     return _checked(command)
 
 

@@ -61,6 +61,7 @@ NOT_FROM_OUTSIDE = {
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
+    "machines.kv.machine:CommandCodec.decode_checked": "a Protocol",
     "objects.replay.encodings:Encoding.decode": "abstract",
     "objects.state.loans:_restore": "undoes changes to a collection, and reads no bytes",
     "celery:_restore": "reads one time with datetime.fromisoformat, and restarts the entry if that fails",

@@ -6,7 +6,6 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.core.codec.kv import PUT_TAG
 from paxos_rsm.core.codec.messages import MalformedMessage
 from paxos_rsm.machines.kv.types import Put
 from tests.forms import long_only, short_or_long
@@ -89,7 +88,7 @@ def test_a_planted_bug_is_found(bug, said):
     assert said in failure.error
 
 
-def careless_put(data, at):
+def careless_put(kind, data, at, size):
     """The fast path without its checks."""
     value_at = at + 4 + data[at + 1]
     return Put(data[at + 2 : value_at - 2], data[value_at:])
@@ -107,7 +106,7 @@ def careless_put(data, at):
         ("recovery", "core.wal.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
         ("recovery", "core.wal.recovery.SEAL_BYTES", 0, "without an error"),
         ("entry", "core.codec.entries.DecodeError", KeyError, "DecodeError"),
-        ("kv-command", "core.codec.kv._PLAIN", {PUT_TAG: careless_put}, "the two ways of decoding differ"),
+        ("kv-command", "core.codec.kv._plain_operation", careless_put, "the two ways of decoding differ"),
         (
             "peer-pieces",
             "core.transport.peer_frames.Assembler.add",

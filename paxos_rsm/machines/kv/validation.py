@@ -1,6 +1,7 @@
 """Refuses invalid commands, whatever the keys, with the texts and in the order of etcd's own checks.
 
 A server checks a unary request before it goes into the log. The state machine checks every command from the log.
+For plain commands, the codec finds empty keys and too many operations itself, and calls this module for the rest.
 
 **So a change here changes what stored logs do.** An upgraded server would refuse a command that the others execute. Put
 a new refusal into the services, or let it begin with a ``SetRules`` command, as the limit of operations does.
@@ -10,6 +11,7 @@ etcd. Of two nested transactions side by side, the later one may delete what the
 an end (a ``range_end`` of one zero byte) is not checked here.
 """
 
+from collections.abc import Sequence
 from typing import TypeGuard
 
 from paxos_rsm.machines.kv.types import (
@@ -27,6 +29,7 @@ from paxos_rsm.machines.kv.types import (
     CompareResult,
     CompareTarget,
     DeleteRange,
+    KvCompare,
     KvError,
     LeaseGrant,
     Operation,
@@ -58,12 +61,12 @@ def check(command: Command, txn_ops_max: int = TXN_OPS_MAX) -> KvError | None:
     """Returns the error that refuses the command, or None. The state may still cause another error."""
     if type(command) is Txn:
         error = _check_shape(command, txn_ops_max, 1)  # 1: the nesting depth
-        if error is None and (_writes_twice(command.success) or _writes_twice(command.failure)):
+        if error is None and (writes_twice(command.success) or writes_twice(command.failure)):
             return DUPLICATE_KEY
         return error
     if type(command) is LeaseGrant:
         return None if command.id else LEASE_WITHOUT_ID
-    if isinstance(command, Range | Put | DeleteRange):
+    if type(command) is Put or type(command) is Range or type(command) is DeleteRange:
         return _check_operations((command,), 0, 1)  # the limit and the depth only matter for a Txn
     return None
 
@@ -91,11 +94,17 @@ def _check_shape(txn: Txn, ops_max: int, depth: int) -> KvError | None:
     if ops > ops_max:
         return TOO_MANY_OPS
     for compare in conditions:
-        if not compare.key:
-            return EMPTY_KEY
-        if not 0 <= compare.target < _COMPARE_TARGETS or not 0 <= compare.result < _COMPARE_RESULTS:
-            return INVALID_COMPARE
+        if (error := check_compare(compare)) is not None:
+            return error
     return _check_operations(success + failure, ops_max - ops, depth)
+
+
+def check_compare(compare: KvCompare) -> KvError | None:
+    if not compare.key:
+        return EMPTY_KEY
+    if not 0 <= compare.target < _COMPARE_TARGETS or not 0 <= compare.result < _COMPARE_RESULTS:
+        return INVALID_COMPARE
+    return None
 
 
 def _check_operations(operations: tuple[Operation, ...], ops_max: int, depth: int) -> KvError | None:
@@ -120,14 +129,16 @@ def _check_operations(operations: tuple[Operation, ...], ops_max: int, depth: in
     return None
 
 
-def _writes_twice(branch: tuple[Operation, ...]) -> bool:
+def writes_twice(branch: Sequence[Operation]) -> bool:
     """Whether a branch writes a key twice, which takes at least two operations."""
     if not branch or (len(branch) == 1 and type(branch[0]) is not Txn):
+        return False
+    if len({each.key for each in branch if type(each) is Put}) == len(branch):  # only puts, of distinct keys
         return False
     return _writes(branch) is None
 
 
-def _writes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Span]] | None:
+def _writes(branch: Sequence[Operation]) -> tuple[set[bytes], list[Span]] | None:
     """Returns the keys that a branch puts and the ranges that it deletes, or None if it writes a key twice."""
     own_puts: list[bytes] = []
     deletes: list[Span] = []

@@ -144,7 +144,7 @@ LEASES = (
     ),
     Mutant(
         name="lease-keeps-keys-it-lost",
-        at="machines.kv.store:MultiVersionStore.put",
+        at="machines.kv.store:MultiVersionStore.write",
         old="if old[LEASE]:",
         new="if False:",
         rule="a key belongs to the lease of its newest version",
