@@ -12,11 +12,11 @@ from enum import Enum, auto
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.core.api.identity import Login
 from paxos_rsm.core.api.large_answers import Reading, Recipient
 from paxos_rsm.core.api.observers import LatencyObserver
 from paxos_rsm.core.api.queries import PendingQuery, Queries
 from paxos_rsm.core.api.rpc import failure_of
+from paxos_rsm.core.api.session_access import SessionAccess
 from paxos_rsm.errors import DeadlineExceeded, PaxosRsmError, Unavailable
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.util.structs import mutable
@@ -50,10 +50,9 @@ NO_STEPS: Iterator[ReadPause] = iter(())
 
 
 class ReadSink(Protocol):
-    """The stream that a Read came on."""
+    """The outbox of the stream that a Read came on."""
 
     call: ServerCall
-    login: Login
 
     def enqueue(self, read: "SessionRead") -> None:
         """Queues a Read. Its ``steps`` run when the client has received everything before it."""
@@ -109,13 +108,16 @@ class SessionRead(PendingQuery):
     steps: Iterator[Encoded | ReadPause]
     """Executes the queries and yields the ServerMessage. Pauses may come before that."""
 
-    def __init__(self, shared: SessionReads, sink: ReadSink, message: pb.Read, size_bytes: int) -> None:
+    def __init__(
+        self, shared: SessionReads, sink: ReadSink, access: SessionAccess, message: pb.Read, size_bytes: int
+    ) -> None:
         super().__init__(shared.queries, message.serializable, min(message.wait_ms, WAIT_MS_MAX) / 1000)
         self.size_bytes = size_bytes
-        self.has_reservation = False
-        """Whether it may hold a reservation in the server's memory budget, which the stream ends after the answer."""
+        self._has_reservation = False
+        """Whether it may hold a reservation in the server's memory budget, which :meth:`end_steps` ends."""
         self._shared = shared
         self._sink = sink
+        self._access = access
         self._message = message
         self._came_at = self._ready_at = shared.queries.loop.time()
         self._deadline = self._came_at + (message.timeout_ms or math.inf) / 1000
@@ -123,6 +125,13 @@ class SessionRead(PendingQuery):
     def cancel(self) -> None:
         super().cancel()
         self.steps = NO_STEPS
+
+    def end_steps(self) -> None:
+        """Releases the memory of an execution, after its answer was sent or the Read was postponed."""
+        self.steps = NO_STEPS
+        if self._has_reservation:
+            self._has_reservation = False
+            self._sink.call.end_reservation()
 
     def _due(self) -> None:
         self._ready_at = self._queries.loop.time()
@@ -175,7 +184,7 @@ class SessionRead(PendingQuery):
         if may_repeat and self._postpone(requests[0], is_empty=is_empty, has_old_time=has_old_time):
             return ReadPause.POSTPONED
         if size_bytes > LARGE_BYTES:
-            is_large = self.has_reservation = True
+            is_large = self._has_reservation = True
             while not self._sink.call.try_reserve(size_bytes, self._sink.write):
                 yield ReadPause.UNTIL_READY
         if is_large:
@@ -190,10 +199,10 @@ class SessionRead(PendingQuery):
             raise DeadlineExceeded("not executed: the timeout of the read passed while it waited")
         replica, identities = queries.replica, queries.identities
         if identities.is_on:
-            if identities.has_ended(self._sink.login):
+            if identities.has_ended(self._access.login):
                 # The client repeats the query on a new stream, for which it has to log in again.
                 raise Unavailable("the user of this stream has got another password or was deleted")
-            caller = identities.renewed(self._sink.login.caller)
+            caller = identities.renewed(self._access.login.caller)
         kept = self._shared.recent.get(request)
         if kept is not None and kept.applied_slot == replica.state.applied_slot:
             return queries.execute(kept.repeat, request, caller), kept.has_old_time
@@ -216,12 +225,12 @@ class SessionRead(PendingQuery):
 
         # A Read with a reservation must not wait for another reader, which may be waiting for that memory.
         version = self._queries.replica.state.applied_slot
-        reading = None if self.has_reservation else Reading(request, version, resume)
+        reading = None if self._has_reservation else Reading(request, version, resume)
         self._queries.large.encode(parts, Recipient(self._sink.call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
         while not outcomes:
             yield ReadPause.UNTIL_READY
-        self.has_reservation |= outcomes[0] is not None
+        self._has_reservation |= outcomes[0] is not None
         if isinstance(outcomes[0], Exception):
             raise outcomes[0]
         return outcomes[0]

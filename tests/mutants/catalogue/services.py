@@ -5,7 +5,7 @@ from tests.mutants.mutant import Mutant
 SERVICES = (
     Mutant(
         name="client-names-its-caller",
-        at="core.api.session_service:SessionCall._validate_frame",
+        at="core.api.session_frames:_validate_frame",
         old='frame.HasField("caller")',
         new="False",
         rule="the server determines the user of a command",
@@ -17,8 +17,8 @@ SERVICES = (
     ),
     Mutant(
         name="frame-limit-forgets-the-caller",
-        at="core.api.session_service:SessionCall._put_opened",
-        old="CALLER_BYTES_MAX if self.login.caller else 0",
+        at="core.api.session_service:SessionService.open_answer",
+        old="CALLER_BYTES_MAX if caller else 0",
         new="0",
         rule="a server accepts frames of the size that it announces",
         why="a user's full frame is too large once the server has added the user's name",

@@ -455,7 +455,7 @@ async def test_reads_that_pile_up_stay_unread():
         assert (await client.receive()).read_results.id == 0, "a sign of life"
 
         [stream] = streams(stage)
-        assert 40 * READ_BYTES < stream.queued_bytes <= 48 * KIB
+        assert 40 * READ_BYTES < stream.outbox.queued_bytes <= 48 * KIB
         stage.release()
         assert [(await client.receive()).read_results.id for _ in range(100)] == list(range(1, 101))
 
