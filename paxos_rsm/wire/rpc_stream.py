@@ -101,6 +101,10 @@ class RpcStream(Stream):
             else:
                 self.all_received()
 
+    def pause_parsing(self) -> None:
+        """Holds back the message that :meth:`unpack` is handling, and the data behind it."""
+        self.is_held = True
+
     def resume_parsing(self) -> None:
         """Continues with the compressed message that was held back, and the data behind it."""
         self.is_held = False
@@ -140,7 +144,7 @@ class RpcStream(Stream):
         return True
 
     def unpack(self, message: bytes) -> bytes | None:
-        """Returns the content of a compressed message, or None after ending the stream or setting ``is_held``."""
+        """Returns the content of a compressed message, or None after ending the stream or pausing it."""
         connection = self.connection
         unpacked = self.decompress(message, connection.limits.message_bytes_max)
         if unpacked is None:
@@ -226,6 +230,11 @@ class RpcStream(Stream):
     def all_taken(self) -> None:
         """Opens the window after the reader has taken all queued messages."""
         self.taken(0 if self._partial is None else len(self._partial))
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether messages wait for ``resume``."""
+        return bool(self._messages)
 
     @property
     def is_complete(self) -> bool:

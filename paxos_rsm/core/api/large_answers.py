@@ -72,7 +72,9 @@ class _Answer:
     async def reserve(self, size_bytes: int) -> None:
         """Waits until the first recipient has reserved the memory, or all have left."""
         has_memory = asyncio.Event()
-        while self.is_wanted and not self.recipients[0].call.try_reserve(size_bytes, has_memory.set):
+        while self.is_wanted:
+            if self.recipients[0].call.response_memory.try_reserve(size_bytes, has_memory.set):
+                return
             with suppress(TimeoutError):
                 await asyncio.wait_for(has_memory.wait(), CHECK_S)  # also notices a recipient that has left
             has_memory.clear()
@@ -112,7 +114,7 @@ class LargeAnswers:
                 continue
             if isinstance(outcome, Exception):
                 failed(outcome)
-            elif call.try_reserve(size_bytes, partial(encoded, outcome)):
+            elif call.response_memory.try_reserve(size_bytes, partial(encoded, outcome)):
                 encoded(outcome)
         for call, repeat in answer.later:
             if not call.is_over:

@@ -131,7 +131,7 @@ class SessionRead(PendingQuery):
         self.steps = NO_STEPS
         if self._has_reservation:
             self._has_reservation = False
-            self._sink.call.end_reservation()
+            self._sink.call.response_memory.end_reservation()
 
     def _due(self) -> None:
         self._ready_at = self._queries.loop.time()
@@ -185,7 +185,7 @@ class SessionRead(PendingQuery):
             return ReadPause.POSTPONED
         if size_bytes > LARGE_BYTES:
             is_large = self._has_reservation = True
-            while not self._sink.call.try_reserve(size_bytes, self._sink.write):
+            while not self._sink.call.response_memory.try_reserve(size_bytes, self._sink.write):
                 yield ReadPause.UNTIL_READY
         if is_large:
             return _in_parts(answer.SerializeToString(), results)

@@ -11,8 +11,9 @@ from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import DATA, END_HEADERS, HEADERS, PREFACE, SETTINGS, WINDOW_UPDATE, frame
 from paxos_rsm.wire.limits import MIB, SMALL_BYTES, Limits
 from paxos_rsm.wire.memory_budget import MemoryBudget
+from paxos_rsm.wire.request_unpacker import UNPACK_BYTES
 from paxos_rsm.wire.rpc_stream import PREFIX, prefixed
-from paxos_rsm.wire.server_call import UNPACK_BYTES, RpcMethod, ServerCalls
+from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 
 BUDGET_BYTES = 4 * MIB
 
@@ -29,7 +30,7 @@ class Stage:
 
     def _read(self, call):
         size, again = int(call.request), lambda: self._read(call)
-        if not call.waits_for_client(again) and call.try_reserve(size, again):
+        if not call.response_memory.waits_for_client(again) and call.response_memory.try_reserve(size, again):
             self.answered.append(call.peer())
             call.answer(bytes(size))
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from paxos_rsm.wire.call_headers import HEAD, TRAILERS_OK
 from paxos_rsm.wire.header_blocks import encode_field
 from paxos_rsm.wire.http2_frames import (
     DATA,
@@ -22,7 +23,6 @@ from paxos_rsm.wire.http2_frames import (
 )
 from paxos_rsm.wire.lone_call import REQUEST_BYTES_MAX, call
 from paxos_rsm.wire.rpc_stream import prefixed
-from paxos_rsm.wire.server_call import HEAD, TRAILERS_OK
 from tests.unit.wire.helpers import running_server
 
 

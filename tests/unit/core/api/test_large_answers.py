@@ -77,7 +77,7 @@ async def test_each_reader_needs_its_own_rights(stage):
 
 async def test_a_long_answer_pauses_without_memory_and_ends_when_its_client_has_left():
     steps, asked, call = repeat(b"", 100), [], FakeCall()
-    call.try_reserve = lambda _size_bytes, go_on: asked.append(go_on)
+    call.response_memory.try_reserve = lambda _size_bytes, go_on: asked.append(go_on)
     large = LargeAnswers()
     large.encode(steps, Recipient(call, call.answer_in_parts, call.fail))
     await until(lambda: asked)
