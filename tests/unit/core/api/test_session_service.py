@@ -70,6 +70,11 @@ async def test_commands_are_answered_in_order_pipelined(stage):
     assert [revision_of(each) for each in results] == list(range(2, 102))
 
 
+async def test_streams_keep_their_order_so_that_a_seed_reproduces_a_run(stage):
+    sessions = [(await opened(stage)).session for _ in range(10)]
+    assert [stream.session for stream in streams(stage)] == sessions
+
+
 async def test_results_that_come_together_leave_in_one_message(stage):
     client = await opened(stage)
     stage.hold()
