@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from paxos_rsm.cli.app import cli
-from paxos_rsm.cli.options import GLOBAL_SECTION
+from paxos_rsm.cli.usage import GLOBAL_SECTION
 from paxos_rsm.config import OPTIONS, Option
 from paxos_rsm.settings.etcd_flags import summary
 from paxos_rsm.testing import InProcessCluster

@@ -3,8 +3,9 @@
 import click
 from click.shell_completion import get_completion_class
 
-from paxos_rsm.cli.options import SectionCommand, subcommand
+from paxos_rsm.cli.options import subcommand
 from paxos_rsm.cli.quick import version_line
+from paxos_rsm.cli.usage import SectionCommand
 
 
 @click.command("help", cls=SectionCommand)

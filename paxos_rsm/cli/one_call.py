@@ -7,7 +7,8 @@ import click
 
 from paxos_rsm.cli import direct
 from paxos_rsm.cli.answers import show, show_or_print_lines
-from paxos_rsm.cli.options import GlobalOptions, Parsed, subcommand
+from paxos_rsm.cli.options import GlobalOptions, subcommand
+from paxos_rsm.cli.value_types import Parsed
 
 
 def _text(name: str) -> str:

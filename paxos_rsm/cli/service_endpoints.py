@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from paxos_rsm.cli.options import GlobalOptions, parse_endpoints
+from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.cli.value_types import parse_endpoints
 from paxos_rsm.util import system
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, socket_path
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from paxos_rsm import config
-from paxos_rsm.cli.options import parse_duration_s
+from paxos_rsm.cli.value_types import parse_duration_s
 from paxos_rsm.client.transport.endpoints import parse_endpoints
 from paxos_rsm.errors import ConfigError, InvalidArgument
 from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention

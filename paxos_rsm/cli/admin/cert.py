@@ -5,7 +5,8 @@ from pathlib import Path
 import click
 
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.options import option, subcommand
+from paxos_rsm.cli.value_types import UserPath, WholeRange
 from paxos_rsm.util.tls.certificates import AUTHORITY, check_names, issue, make_authority
 
 users_option = option(

@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from paxos_rsm.cli.options import SectionCommand
 from paxos_rsm.cli.quick import version_line
+from paxos_rsm.cli.usage import SectionCommand
 from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, summary
 
 SECTION = "Other flags of etcd (also with experimental-, where etcd has that)"

@@ -4,7 +4,8 @@ import click
 
 from paxos_rsm.cli.admin.endpoint import call_each_endpoint, cluster_option
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
+from paxos_rsm.cli.value_types import DURATION
 
 USUAL = "usual"
 

@@ -11,12 +11,14 @@ import click
 
 from paxos_rsm.cli.answers import show, show_or_print_lines
 from paxos_rsm.cli.connect import connected
+from paxos_rsm.cli.data.arguments import LEASE_ID
 from paxos_rsm.cli.data.kv_requests import ask_store, execute, run_with_header
 from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.one_call import one_call
-from paxos_rsm.cli.options import LEASE_ID, GlobalOptions, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
+from paxos_rsm.cli.value_types import WholeRange
 from paxos_rsm.locking.lease_ids import with_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"

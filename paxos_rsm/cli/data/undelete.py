@@ -11,8 +11,9 @@ from paxos_rsm.cli.data.kv import complete_key
 from paxos_rsm.cli.data.undeletion import Deletion, KeyOutcome, OldKey, Undeletion
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.go_strings import go_size
-from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import escaped, print_json, text_of
+from paxos_rsm.cli.value_types import WholeRange
 from paxos_rsm.errors import ClientError, Compacted
 from paxos_rsm.util.structs import record
 

@@ -22,8 +22,9 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, BadConnection, Failure
 from paxos_rsm.cli.lab.load import LoadJob
-from paxos_rsm.cli.options import DURATION, GlobalOptions, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_table
+from paxos_rsm.cli.value_types import DURATION, WholeRange
 from paxos_rsm.util.interpreter import module_command
 
 LINE_BYTES_MAX = 64 * 1024 * 1024

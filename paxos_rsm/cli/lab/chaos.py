@@ -14,8 +14,9 @@ from rich.text import Text
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.lab.cluster import EndedBySignal, raising_on_signals
-from paxos_rsm.cli.options import FiniteRange, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.options import option, subcommand
 from paxos_rsm.cli.output import fitting_table, print_json, print_table
+from paxos_rsm.cli.value_types import FiniteRange, UserPath, WholeRange
 from paxos_rsm.lab.chaos import ChaosPlan, ChaosSettings, RunResult, draw_plan, missing_needs, run_chaos
 from paxos_rsm.lab.chaos import Progress as Step
 from paxos_rsm.lab.chaos.gaps import percentile

@@ -15,9 +15,11 @@ from rich.text import Text
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, EXIT_ERROR, Failure
 from paxos_rsm.cli.files import PUBLIC, InputPath, OutputFile, OutputPath
 from paxos_rsm.cli.lab.perf import perf
-from paxos_rsm.cli.options import DURATION, HelpfulGroup, option, subcommand
+from paxos_rsm.cli.options import option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.stdin import text_lines
+from paxos_rsm.cli.usage import HelpfulGroup
+from paxos_rsm.cli.value_types import DURATION
 from paxos_rsm.errors import HistoryError
 from paxos_rsm.util.special_files import STDIN, is_stream
 

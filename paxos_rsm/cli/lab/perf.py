@@ -13,8 +13,9 @@ import click
 
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_ERROR
-from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.value_types import DURATION
 
 KEY_BYTES = 256
 VALUE_BYTES = 1024

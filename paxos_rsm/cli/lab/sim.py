@@ -15,8 +15,9 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import GlobalOptions, Parsed, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table, warn
+from paxos_rsm.cli.value_types import Parsed, UserPath, WholeRange
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.campaign import Campaign, run_campaign
 from paxos_rsm.lab.engine.coverage import MODULES

@@ -6,7 +6,8 @@ import signal
 
 import click
 
-from paxos_rsm.cli.options import FILE, GlobalOptions, Parsed, option, parse_endpoints, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
+from paxos_rsm.cli.value_types import FILE, Parsed, parse_endpoints
 
 
 @subcommand("mirror")

@@ -6,7 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument, Tls
-from paxos_rsm.cli.options import GlobalOptions, SectionCommand, global_options
+from paxos_rsm.cli.options import GlobalOptions, global_options
+from paxos_rsm.cli.usage import SectionCommand
 
 
 @pytest.fixture
