@@ -38,7 +38,7 @@ from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError, StorageError
 from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
 from paxos_rsm.server.shared_process import SOCKET_NAME, as_record, object_in, settings_of
-from paxos_rsm.util import interpreter, system
+from paxos_rsm.util import file_io, interpreter, system
 from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.util.logging import STANDARD, fields_text
 from paxos_rsm.util.printable import printable
@@ -341,7 +341,7 @@ class _Supervisor(threading.Thread):
                 io.FileIO(os.open(f"{directory}/LOCK", os.O_RDWR | os.O_CREAT, 0o600), "r+")
             ) as lock:
                 try:
-                    system.lock_file(lock.fileno())
+                    file_io.lock_file(lock.fileno())
                 except BlockingIOError:
                     if self._has_unshared_server():
                         self._mark_ready()
@@ -393,7 +393,7 @@ class _Supervisor(threading.Thread):
         with ours:
             with (
                 theirs,
-                open(output_path, "wb" if is_too_large else "ab", opener=system.open_private) as output,
+                open(output_path, "wb" if is_too_large else "ab", opener=file_io.open_private) as output,
             ):
                 if os.path.isfile(output_path):
                     with suppress(PermissionError):

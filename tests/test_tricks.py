@@ -41,11 +41,12 @@ ALLOWED = {
     # Servers
     "machines/slices.py": (FINALIZER, "releases the view of an abandoned snapshot"),
     "server/signals.py": (FRAMES, "prints where each task waits, on request"),
+    "util/accounts.py": (CTYPES, "Python has no wrapper for capset"),
     "util/heap.py": (
         CTYPES,
         "returns memory without the pause of malloc_trim; --return-free-memory turns it off",
     ),
-    "util/system.py": (CTYPES, "Python has no wrappers for capset, adjtimex and sched_setattr"),
+    "util/optional_calls.py": (CTYPES, "Python has no wrappers for adjtimex and sched_setattr"),
     "util/tls/tls.py": (
         PRIVATE,
         "revocation needs the verified chain, which is public only from Python 3.13",

@@ -15,7 +15,7 @@ from paxos_rsm.cli.output import warn
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.settings.definitions import IDENTITY
 from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE, variables_in
-from paxos_rsm.util import system
+from paxos_rsm.util import accounts, system
 
 
 @contextmanager
@@ -26,12 +26,12 @@ def as_owner(directory: Path, file_name: str = IDENTITY) -> Iterator[None]:
     ``file_name``, the owner of that file counts, because root may have used the directory all along. If the directory
     is missing, the nearest one above it counts.
     """
-    owner = _owner_of(directory, file_name) if system.is_root() else None
+    owner = _owner_of(directory, file_name) if accounts.is_root() else None
     with ExitStack() as stack:
         if owner is not None and owner.st_uid:
-            name = system.user_name(owner.st_uid)
+            name = accounts.user_name(owner.st_uid)
             try:
-                stack.enter_context(system.as_user(owner.st_uid, owner.st_gid))
+                stack.enter_context(accounts.as_user(owner.st_uid, owner.st_gid))
             except OSError as error:
                 if error.errno != errno.EINVAL:  # the owner does not exist in this container
                     warn(f"cannot act as {name}, so new files in {directory} belong to root")

@@ -15,10 +15,9 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
-from paxos_rsm.util import system
+from paxos_rsm.util.file_io import enlarge_pipe, open_private
 from paxos_rsm.util.special_files import STDOUT, descriptor_of
 from paxos_rsm.util.spool import Spool
-from paxos_rsm.util.system import open_private
 
 REST_S = 1.0
 """Seconds that a process waits at its end until all queued lines are written."""
@@ -149,7 +148,7 @@ def finish_outputs() -> bool:
         outlet.spool.shorten(LAST_LINES_BYTES)
         if outlet.descriptor is not None and not outlet.spool.wait(0):
             # A parent may read the pipe only after this process has ended.
-            system.enlarge_pipe(outlet.descriptor)
+            enlarge_pipe(outlet.descriptor)
     return _wait_for_outlets(LAST_LINES_S)
 
 

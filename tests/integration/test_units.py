@@ -14,7 +14,7 @@ import pytest
 from paxos_rsm import Client, Tls
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.testing import PortHolder
-from paxos_rsm.util import system
+from paxos_rsm.util import optional_calls
 from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
 from tests.integration.test_container import instructions
@@ -181,8 +181,12 @@ def test_the_unit_lets_a_server_contain_its_objects(host, ports):
 
 def test_the_unit_lets_a_server_ask_about_the_clock(host):
     """Under a filter that would kill the process, the answer is None (unknown)."""
-    ask = sys.executable, "-c", "from paxos_rsm.util import system; print(system.clock_is_synchronised())"
-    assert host.service(SERVER).run(*ask) == f"{system.clock_is_synchronised()}\n"
+    ask = (
+        sys.executable,
+        "-c",
+        "from paxos_rsm.util import optional_calls; print(optional_calls.clock_is_synchronised())",
+    )
+    assert host.service(SERVER).run(*ask) == f"{optional_calls.clock_is_synchronised()}\n"
     assert host.service(KILLING).run(*ask) == "None\n"
 
 

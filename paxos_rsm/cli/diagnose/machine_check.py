@@ -20,7 +20,7 @@ from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
 from paxos_rsm.server.monitoring.problems import DISK_FREE_BYTES, REMEDIES, problems_of
-from paxos_rsm.util import system
+from paxos_rsm.util import accounts, file_io, optional_calls, resources
 from paxos_rsm.util.tls.certificates import end_of
 
 SYNCS = 100
@@ -68,13 +68,13 @@ def check_machine(directory: Path) -> list[pb.Problem]:
     with as_owner(directory):
         problems = _problems_in(str(directory), sync_p99_us=sync_p99_us(directory))
         problems += _disk_space_problems(directory)
-    system.raise_descriptor_limit()  # as a server does
-    limit = system.descriptor_limit()
+    resources.raise_descriptor_limit()  # as a server does
+    limit = resources.descriptor_limit()
     if limit < DESCRIPTORS_MIN:
         text = f"a server that is started here may only have {limit:,} files and connections"
         remedy = "Raise the limit (`ulimit -Hn`, or `LimitNOFILE` in systemd)"
         problems.append(pb.Problem(alert="PaxosFewDescriptors", text=text, remedy=remedy))
-    if system.clock_is_synchronised() is False:
+    if optional_calls.clock_is_synchronised() is False:
         text = "the clock of this machine is not synchronised"
         remedy = REMEDIES["PaxosClocksDiffer"]
         problems.append(pb.Problem(alert="PaxosClocksDiffer", text=text, remedy=remedy))
@@ -94,17 +94,17 @@ def sync_p99_us(directory: Path) -> int:
         while len(took) < SYNCS and (not took or time.monotonic() < ends_at):
             os.write(file.fileno(), RECORD)
             began = time.perf_counter_ns()
-            system.sync_data(file.fileno())
+            file_io.sync_data(file.fileno())
             took.append((time.perf_counter_ns() - began) // 1000)
     return sorted(took)[len(took) * 99 // 100]
 
 
 def _ownership_problems(directory: Path) -> list[pb.Problem]:
     """Finds files that the owner of the directory cannot use. Root could read them, and would not notice."""
-    user = directory.stat().st_uid if system.is_root() else 0
+    user = directory.stat().st_uid if accounts.is_root() else 0
     for path, owner in foreign_files(directory, user) if user else ():
-        name = system.user_name(user)
-        text = f"{path} belongs to the user {system.user_name(owner)}, and {directory} to {name}"
+        name = accounts.user_name(user)
+        text = f"{path} belongs to the user {accounts.user_name(owner)}, and {directory} to {name}"
         remedy = f"If the service's user is {name}, run {chown_command(directory, user)}"
         return [pb.Problem(text=text, remedy=remedy)]
     return []

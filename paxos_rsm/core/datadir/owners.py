@@ -11,7 +11,7 @@ from paxos_rsm.core.datadir.initial import INITIAL_NAME
 from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME
 from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryUnusable
-from paxos_rsm.util import system
+from paxos_rsm.util import accounts
 
 _NAMES = (IDENTITY_NAME, "LOCK", INITIAL_NAME, LOG_NAME, SNAPSHOTS_NAME)
 
@@ -42,7 +42,7 @@ def _paths(directory: Path) -> list[Path]:
 
 
 def chown_command(directory: Path, user: int) -> str:
-    return f"`chown -R {shlex.quote(system.user_name(user))} {shlex.quote(str(directory.resolve()))}`"
+    return f"`chown -R {shlex.quote(accounts.user_name(user))} {shlex.quote(str(directory.resolve()))}`"
 
 
 def check_owners(directory: Path, access: int = os.R_OK | os.W_OK, what: str = "data directory") -> None:
@@ -50,7 +50,7 @@ def check_owners(directory: Path, access: int = os.R_OK | os.W_OK, what: str = "
     me = os.geteuid()
     for path, owner in foreign_files(directory, me):
         if not os.access(path, access, effective_ids=True):
-            name, other = system.user_name(me), system.user_name(owner)
+            name, other = accounts.user_name(me), accounts.user_name(owner)
             raise DirectoryUnusable(
                 f"the {what} cannot be used: {path} belongs to the user {other}, and this process runs as "
                 f"{name}. If the service's user is {name}, run this as root: {chown_command(directory, me)}. "

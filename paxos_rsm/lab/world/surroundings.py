@@ -39,7 +39,7 @@ from paxos_rsm.lab.engine.loop import CURRENT
 from paxos_rsm.lab.engine.machine import EPOCH_S
 from paxos_rsm.lab.world.not_simulated import NotSimulated
 from paxos_rsm.lab.world.sockets import SimulatedSocket, WorldLoop
-from paxos_rsm.util import system
+from paxos_rsm.util import resources
 from paxos_rsm.util.heap import return_free_memory
 from paxos_rsm.util.memory_limit import memory_limit_bytes
 from paxos_rsm.util.process import process_name
@@ -52,8 +52,8 @@ CPU_STEP_S = 0.001
 """Seconds between two readings of CPU time, so that code which pauses after some work also does so here."""
 
 MACHINE = [
-    (system.memory_bytes, lambda: MEMORY_BYTES),
-    (system.open_descriptors, lambda: 0),
+    (resources.memory_bytes, lambda: MEMORY_BYTES),
+    (resources.open_descriptors, lambda: 0),
     (memory_limit_bytes, lambda: MEMORY_LIMIT_BYTES),
     (return_free_memory, lambda: asyncio.sleep(0)),
 ]

@@ -14,7 +14,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free
-from paxos_rsm.util import system
+from paxos_rsm.util import resources
 from paxos_rsm.wire.server_call import RpcMethod
 from tests.network import refuse_binds, unknown_names
 
@@ -93,14 +93,14 @@ async def test_the_port_is_not_shared_and_plain_http2_gets_a_hint(port):
 @pytest.mark.parametrize(("limit", "highest"), [(1024, 874), (256, 128), (100, 50)])
 def test_clients_may_not_use_all_file_descriptors(monkeypatch, limit, highest):
     """150 descriptors are reserved, but at most half of the limit."""
-    monkeypatch.setattr(system, "descriptor_limit", lambda: limit)
+    monkeypatch.setattr(resources, "descriptor_limit", lambda: limit)
     assert listening.highest_for_clients() == highest
 
 
 async def test_low_descriptors_are_logged_once_until_they_recover(monkeypatch, caplog):
     """Clients may use 50 descriptors. The log warns at 40 in use, reports recovery at 34, and warns again at 41."""
     caplog.set_level(logging.INFO)
-    monkeypatch.setattr(system, "descriptor_limit", lambda: 100)
+    monkeypatch.setattr(resources, "descriptor_limit", lambda: 100)
     monkeypatch.setattr(listening, "POLL_S", 0)
     used, records_before_poll = [39, 40, 50, 37, 34, 39, 41], []
 
@@ -108,7 +108,7 @@ async def test_low_descriptors_are_logged_once_until_they_recover(monkeypatch, c
         records_before_poll.append(len(caplog.records))
         return used.pop(0)
 
-    monkeypatch.setattr(system, "open_descriptors", look)
+    monkeypatch.setattr(resources, "open_descriptors", look)
     with pytest.raises(IndexError):  # ends the loop when `used` is empty
         await listening.watch_descriptors()
     assert records_before_poll == [0, 0, 1, 1, 1, 2, 2, 3]

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(platform.libc_ver()[0] != "gl
 
 PROGRAM = """
 import asyncio, random, threading
-from paxos_rsm.util import heap, system
+from paxos_rsm.util import heap, resources
 
 async def main():
     returning, turns = asyncio.create_task(heap.return_free_memory()), 0
@@ -26,15 +26,15 @@ def fill():
 
 heap.use_one_heap()
 heap.STEP_S = 0
-rnd, values, empty = random.Random(0), [], system.memory_bytes()
+rnd, values, empty = random.Random(0), [], resources.memory_bytes()
 thread = threading.Thread(target=fill)
 thread.start()
 thread.join()
 for number in rnd.sample(range(len(values)), 18_000):
     values[number] = None
-before, turns = system.memory_bytes() - empty, asyncio.run(main())
+before, turns = resources.memory_bytes() - empty, asyncio.run(main())
 assert all(value == bytes([number % 256]) * len(value) for number, value in enumerate(values) if value)
-print(before, system.memory_bytes() - empty, turns)
+print(before, resources.memory_bytes() - empty, turns)
 """
 
 

@@ -10,7 +10,7 @@ from paxos_rsm.cli.diagnose.machine_check import check_certificate, check_direct
 from paxos_rsm.cli.failures import BadInput
 from paxos_rsm.core.replica.forked_logs import LogForked
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util import system
+from paxos_rsm.util import file_io, optional_calls, resources
 from paxos_rsm.util.tls.certificates import end_of
 from tests.certificates import EXPIRED_DAYS, Authority
 from tests.unit.cli.admin.test_verify import damage, directory, opened  # noqa: F401  a fixture
@@ -22,10 +22,10 @@ Disk = namedtuple("Disk", "total used free")
 def good_machine(monkeypatch):
     """Fakes a machine without problems: a large and fast disk, a synchronised clock, and many descriptors."""
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(10**12, 0, 10**12))
-    monkeypatch.setattr(system, "clock_is_synchronised", lambda: True)
-    monkeypatch.setattr(system, "raise_descriptor_limit", lambda: None)
-    monkeypatch.setattr(system, "descriptor_limit", lambda: 100_000)
-    monkeypatch.setattr(system, "sync_data", lambda _: None)
+    monkeypatch.setattr(optional_calls, "clock_is_synchronised", lambda: True)
+    monkeypatch.setattr(resources, "raise_descriptor_limit", lambda: None)
+    monkeypatch.setattr(resources, "descriptor_limit", lambda: 100_000)
+    monkeypatch.setattr(file_io, "sync_data", lambda _: None)
 
 
 def texts(problems):
@@ -43,8 +43,8 @@ def test_a_slow_disk_little_space_few_descriptors_and_a_bad_clock_are_reported(t
     assert check_machine(tmp_path) == []
     assert not list(tmp_path.iterdir())
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(10**12, 0, 2**29))
-    monkeypatch.setattr(system, "clock_is_synchronised", lambda: False)
-    monkeypatch.setattr(system, "descriptor_limit", lambda: 256)
+    monkeypatch.setattr(optional_calls, "clock_is_synchronised", lambda: False)
+    monkeypatch.setattr(resources, "descriptor_limit", lambda: 256)
     monkeypatch.setattr(machine_check, "sync_p99_us", lambda _: 300_000)
     assert texts(check_machine(tmp_path)) == [
         f"the disk of {tmp_path} needs up to 300 ms for a sync",

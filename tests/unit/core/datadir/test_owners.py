@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.core.datadir.owners import check_owners
 from paxos_rsm.errors import DirectoryUnusable
-from paxos_rsm.util import system
+from paxos_rsm.util import accounts
 from tests.unit.cli.helpers import run
 
 OWNER = 54_321
@@ -34,7 +34,7 @@ def theirs():
 def test_files_of_root_are_named_with_the_command_that_cures_it(theirs):
     (theirs / "identity").touch(0o600)
     cure = f"`chown -R {OWNER} {theirs}`"
-    with system.as_user(OWNER, OWNER), pytest.raises(DirectoryUnusable) as caught:
+    with accounts.as_user(OWNER, OWNER), pytest.raises(DirectoryUnusable) as caught:
         check_owners(theirs)
     assert f"{theirs}/identity belongs to the user root" in str(caught.value)
     assert cure in str(caught.value)
@@ -44,5 +44,5 @@ def test_files_of_root_are_named_with_the_command_that_cures_it(theirs):
 def test_a_folder_with_files_of_other_programs_passes_the_owner_check(theirs):
     (theirs / "postgresql").mkdir()
     theirs.chmod(0o755)
-    with system.as_user(OWNER + 1, OWNER):
+    with accounts.as_user(OWNER + 1, OWNER):
         check_owners(theirs)
