@@ -31,8 +31,8 @@ ALLOWED = {
         "a child that is forked during an import hangs; asyncio has no fork support",
     ),
     "client/coordination/view.py": (FINALIZER, "stops the stream of a dropped view"),
-    "client/txn.py": (FINALIZER, "warns of a transaction that was never sent"),
-    "client/watch.py": (FINALIZER, "stops the stream of a dropped watch"),
+    "client/kv/txn.py": (FINALIZER, "warns of a transaction that was never sent"),
+    "client/watches/watch.py": (FINALIZER, "stops the stream of a dropped watch"),
     "util/process.py": (FINALIZER, "closes clients after all exit handlers, which may still use them"),
     # The command line
     "cli/jobs/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from paxos_rsm.cli.failures import plain_reason
-from paxos_rsm.client.members import MemberStatus
+from paxos_rsm.client.cluster.members import MemberStatus
 from paxos_rsm.server.monitoring.reported_quorums import votes_needed
 
 DIFFERENT_CLUSTERS_REMEDY = (

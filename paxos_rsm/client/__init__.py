@@ -1,7 +1,8 @@
 """The client library: AsyncClient for asyncio, and Client for threads.
 
-Read ``async_client`` and ``*_methods.py`` first. ``commands`` encodes the calls for the key-value store, and
-``transport`` sends them and fails over. Client runs an AsyncClient on an event loop in a background thread.
+Read ``async_client`` and ``methods`` first. ``kv`` encodes the calls for the key-value store, and ``transport`` sends
+them and fails over. ``watches``, ``leases``, ``cluster`` and ``coordination`` implement the other calls. Client runs an
+AsyncClient on an event loop in a ``background`` thread, and ``blocking`` wraps its objects.
 
 Every name is imported at its first use. A program that only puts and gets does not load locks, watches or members.
 """
@@ -13,20 +14,20 @@ if TYPE_CHECKING:
     from paxos_rsm.client.async_client import AsyncClient
     from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.client import Client
+    from paxos_rsm.client.cluster.members import Ballot, Member, MemberStatus
+    from paxos_rsm.client.cluster.overview import Overview, Problem, ServerOverview
     from paxos_rsm.client.coordination.barrier import AsyncBarrier, Barrier
     from paxos_rsm.client.coordination.elections import AsyncElection, Leader
     from paxos_rsm.client.coordination.group import AsyncGroup, Group
     from paxos_rsm.client.coordination.hold import AsyncHold
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.coordination.view import AsyncLiveView, LiveView, ViewChange, ViewSnapshot
+    from paxos_rsm.client.kv.scan import AsyncScan
+    from paxos_rsm.client.kv.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
-    from paxos_rsm.client.members import Ballot, Member, MemberStatus
-    from paxos_rsm.client.overview import Overview, Problem, ServerOverview
-    from paxos_rsm.client.scan import AsyncScan
-    from paxos_rsm.client.subscription import WatchEvent
-    from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.types import DeleteResult, GetResult, KeyValue, PutResult, RangeResult
-    from paxos_rsm.client.watch import AsyncWatch
+    from paxos_rsm.client.watches.subscription import WatchEvent
+    from paxos_rsm.client.watches.watch import AsyncWatch
     from paxos_rsm.util.tls.tls import Tls
 
 __all__ = [
@@ -82,20 +83,20 @@ _MODULES = {  # relative to this package
     "async_client": ("AsyncClient",),
     "blocking": ("Election", "Hold", "Lease", "Lock", "ReadWriteLock", "Scan", "Semaphore", "Watch"),
     "client": ("Client",),
+    "cluster.members": ("Ballot", "Member", "MemberStatus"),
+    "cluster.overview": ("Overview", "Problem", "ServerOverview"),
+    "coordination.barrier": ("AsyncBarrier", "Barrier"),
     "coordination.elections": ("AsyncElection", "Leader"),
     "coordination.group": ("AsyncGroup", "Group"),
-    "coordination.barrier": ("AsyncBarrier", "Barrier"),
-    "coordination.view": ("AsyncLiveView", "LiveView", "ViewChange", "ViewSnapshot"),
-    "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
     "coordination.hold": ("AsyncHold",),
     "coordination.locks": ("AsyncLock", "AsyncReadWriteLock", "AsyncSemaphore"),
-    "members": ("Ballot", "Member", "MemberStatus"),
-    "overview": ("Overview", "Problem", "ServerOverview"),
-    "scan": ("AsyncScan",),
-    "subscription": ("WatchEvent",),
-    "txn": ("Compare", "Op", "TxnBuilder", "TxnResult"),
+    "coordination.view": ("AsyncLiveView", "LiveView", "ViewChange", "ViewSnapshot"),
+    "kv.scan": ("AsyncScan",),
+    "kv.txn": ("Compare", "Op", "TxnBuilder", "TxnResult"),
+    "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
     "types": ("DeleteResult", "GetResult", "KeyValue", "PutResult", "RangeResult"),
-    "watch": ("AsyncWatch",),
+    "watches.subscription": ("WatchEvent",),
+    "watches.watch": ("AsyncWatch",),
     ".util.tls.tls": ("Tls",),
 }
 

@@ -8,8 +8,8 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.commands import get_of, put_of, range_bounds, range_of, range_request
-from paxos_rsm.client.txn import txn_result
+from paxos_rsm.client.kv.commands import get_of, put_of, range_bounds, range_of, range_request
+from paxos_rsm.client.kv.txn import txn_result
 from paxos_rsm.errors import Unavailable, UnknownOutcome
 from tests.campaigns.store import draw_tuning, judged_load
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from paxos_rsm import Op
-from paxos_rsm.client.watch import AsyncWatch, Leave
+from paxos_rsm.client.watches.watch import AsyncWatch, Leave
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.etcd.watch import watch_service
 from paxos_rsm.etcd.watch.watch_hub import WatchHub

@@ -7,8 +7,9 @@ from types import SimpleNamespace
 from google.protobuf.message import Message as PbMessage
 
 from paxos_rsm._proto import admin_pb2, kv_pb2, session_pb2
-from paxos_rsm.client import commands, members, txn
-from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.cluster import members
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
+from paxos_rsm.client.kv import commands, txn
 from paxos_rsm.client.transport.calls import opened
 from paxos_rsm.client.transport.endpoints import advertised
 from paxos_rsm.client.transport.session import SessionStream

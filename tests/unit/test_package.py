@@ -59,7 +59,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
         "kv_pb2",
         "session_pb2",
     }
-    recipes = ("transport.calls", "coordination", "leases", "members", "scan", "txn", "watch_stream")
+    recipes = ("transport.calls", "coordination", "leases", "cluster", "kv.scan", "kv.txn", "watches")
     assert not {f"paxos_rsm.client.{name}" for name in recipes} & loaded
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from paxos_rsm._proto import kv_pb2 as pb
     from paxos_rsm.client import AsyncClient, KeyValue, PutResult, RangeResult
-    from paxos_rsm.client.commands import Kind
+    from paxos_rsm.client.kv.commands import Kind
 
 
 async def execute(
@@ -24,8 +24,8 @@ async def execute(
 ) -> Any:
     """Sends a request to the store, as a query if it only reads. ``request`` is a message, or its fields."""
     from paxos_rsm._proto import kv_pb2 as pb
-    from paxos_rsm.client.commands import open_result
-    from paxos_rsm.client.machine_methods import submit_to_store
+    from paxos_rsm.client.kv.commands import open_result
+    from paxos_rsm.client.methods.machine_methods import submit_to_store
 
     requests: dict[str, Any] = {kind: request}
     command = pb.KvCommand(**requests)

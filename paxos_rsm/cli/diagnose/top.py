@@ -87,7 +87,7 @@ async def _overview(settings: GlobalOptions, client: "AsyncClient") -> "Overview
         if not settings.user:
             raise
         from paxos_rsm.cli.diagnose.cluster_check import ask_without_user
-        from paxos_rsm.client.overview import overview_of
+        from paxos_rsm.client.cluster.overview import overview_of
 
         report = await ask_without_user(settings.endpoints, [error], settings.dial_timeout_s)
         if not report.overview.servers:

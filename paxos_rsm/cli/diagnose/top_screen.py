@@ -18,7 +18,7 @@ from paxos_rsm.cli.output import fitting_table, text_of
 from paxos_rsm.util.units import human_bytes
 
 if TYPE_CHECKING:
-    from paxos_rsm.client.overview import (
+    from paxos_rsm.client.cluster.overview import (
         BusyClient,
         BusyKey,
         ClientName,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from paxos_rsm.client.coordination.hold_request import HoldRequest
-from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, ResourceExhausted
 from paxos_rsm.locking.admission import FIRST
 from paxos_rsm.locking.kept_alive import TRANSIENT

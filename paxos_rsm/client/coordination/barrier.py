@@ -19,11 +19,11 @@ from contextlib import suppress
 from typing import cast
 
 from paxos_rsm.client.background import Background, Wrapper, blocking, described_by
-from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import back_off
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.store_methods import StoreMethods
-from paxos_rsm.client.txn import Compare, Op
+from paxos_rsm.client.kv.commands import checked_ttl, to_bytes
+from paxos_rsm.client.kv.txn import Compare, Op
+from paxos_rsm.client.methods.recipe_client import RecipeClient
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import KeyValue, RangeResult, StrOrBytes
 from paxos_rsm.errors import (
     Compacted,

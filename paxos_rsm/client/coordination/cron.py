@@ -9,10 +9,10 @@ from contextlib import suppress
 from datetime import UTC, datetime, timezone, tzinfo
 from zoneinfo import ZoneInfo
 
-from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.intervals import ScheduledRun, Timetable, clock_ms, log
-from paxos_rsm.client.store_methods import StoreMethods
-from paxos_rsm.client.txn import Op
+from paxos_rsm.client.kv.commands import to_bytes
+from paxos_rsm.client.kv.txn import Op
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.locking.queue_entries import shown

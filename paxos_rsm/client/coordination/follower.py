@@ -22,12 +22,12 @@ from contextlib import suppress
 from typing import Generic, NoReturn, TypeVar
 
 from paxos_rsm._proto.watch_pb2 import WatchCreateRequest
-from paxos_rsm.client.commands import ALL_KEYS, range_bounds
 from paxos_rsm.client.core import running_loop
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.subscription import Subscription, WatchEvent
+from paxos_rsm.client.kv.commands import ALL_KEYS, range_bounds
+from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.types import KeyValue
-from paxos_rsm.client.watch import AsyncWatch
+from paxos_rsm.client.watches.subscription import Subscription, WatchEvent
+from paxos_rsm.client.watches.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, Unavailable
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait

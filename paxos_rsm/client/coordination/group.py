@@ -16,13 +16,13 @@ from typing import NamedTuple, Self
 from urllib.parse import quote, unquote
 
 from paxos_rsm.client.background import Background, Wrapper, acquiring, blocking, described_by
-from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import Follower
 from paxos_rsm.client.coordination.runner import Retries
+from paxos_rsm.client.kv.commands import checked_ttl, to_bytes
+from paxos_rsm.client.kv.txn import Op
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.store_methods import StoreMethods
-from paxos_rsm.client.txn import Op
+from paxos_rsm.client.methods.recipe_client import RecipeClient
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.locking.admission import MEMBER

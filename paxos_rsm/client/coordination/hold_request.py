@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, field
 
-from paxos_rsm.client.commands import checked_ttl, to_bytes
+from paxos_rsm.client.kv.commands import checked_ttl, to_bytes
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument
 from paxos_rsm.locking.admission import FIRST, READING, Admission, unmarked

@@ -19,13 +19,13 @@ from functools import partial
 from typing import NamedTuple
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.locks import AsyncLock
 from paxos_rsm.client.coordination.runner import Runner
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.store_methods import StoreMethods
-from paxos_rsm.client.txn import Compare, Op, TxnResult
+from paxos_rsm.client.kv.commands import to_bytes
+from paxos_rsm.client.kv.txn import Compare, Op, TxnResult
+from paxos_rsm.client.methods.recipe_client import RecipeClient
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
 from paxos_rsm.locking.queue_entries import shown

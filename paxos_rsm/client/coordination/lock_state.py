@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Self, TypeVar
 from weakref import WeakSet
 
-from paxos_rsm.client.blocks import Block
+from paxos_rsm.client.coordination.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.hold_request import HoldRequest, checked_lock_wait, owner_value
 from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlocks, is_plain, this_caller

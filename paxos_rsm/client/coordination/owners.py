@@ -2,7 +2,7 @@
 
 A hold is ended only by its owner, and nothing is guessed:
 
-1. A block ends the hold that it began; see ``client/blocks.py``. If ``__exit__`` is called directly, it ends the
+1. A block ends the hold that it began; see ``blocks.py``. If ``__exit__`` is called directly, it ends the
    caller's block. If the caller has none, no hold ends until all blocks have exited.
 2. ``release`` ends the hold with the given token, or else the caller's hold. A task that was started after its parent's
    latest ``acquire`` means that hold, if it is the parent's only live one. Any other caller may mean a plain
@@ -19,7 +19,7 @@ import threading
 from contextvars import ContextVar
 from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
-from paxos_rsm.client.blocks import Block
+from paxos_rsm.client.coordination.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.release_count import CountedRelease, HoldSet, ReleaseCount, moments
 from paxos_rsm.errors import InvalidArgument

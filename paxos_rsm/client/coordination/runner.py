@@ -15,15 +15,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, TypeAlias
 
-from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.acquisition import WARN_AGAIN_S
 from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
 from paxos_rsm.client.coordination.hold import AsyncHold, HoldDriver
 from paxos_rsm.client.coordination.hold_request import HoldRequest, owner_value
 from paxos_rsm.client.coordination.owners import this_caller
+from paxos_rsm.client.kv.commands import to_bytes
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.store_methods import StoreMethods
+from paxos_rsm.client.methods.recipe_client import RecipeClient
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
 from paxos_rsm.locking.kept_alive import TRANSIENT

@@ -17,12 +17,12 @@ from typing import Any, Generic, Self, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from paxos_rsm.client.background import Background, blocking, described_by
-from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.follower import Follower
 from paxos_rsm.client.coordination.json_values import JsonCodec, is_immutable
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.store_methods import StoreMethods
-from paxos_rsm.client.txn import Op
+from paxos_rsm.client.kv.commands import to_bytes
+from paxos_rsm.client.kv.txn import Op
+from paxos_rsm.client.methods.recipe_client import RecipeClient
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
 from paxos_rsm.locking.queue_entries import shown

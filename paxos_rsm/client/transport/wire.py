@@ -21,7 +21,7 @@ PUT_KEY, PUT_VALUE = tag(PutRequest.KEY_FIELD_NUMBER), tag(PutRequest.VALUE_FIEL
 
 
 def put_command(key: bytes, value: bytes) -> bytes:
-    """Encodes a ``KvCommand{put}`` without a lease or flags by hand (ADR 16). commands.py encodes the others."""
+    """Encodes a ``KvCommand{put}`` without a lease or flags by hand (ADR 16). kv/commands.py encodes the others."""
     put = PUT_KEY + varint(len(key)) + key
     if value:
         put += PUT_VALUE + varint(len(value)) + value

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from paxos_rsm.client import AsyncClient, Compare, Op
-from paxos_rsm.client.txn import TxnResult
+from paxos_rsm.client.kv.txn import TxnResult
 from paxos_rsm.errors import CommandFailed, InvalidArgument, ResourceExhausted
 from paxos_rsm.lab.bank.accounts import ACCOUNTS, FIRST, VAULT, Account, Overdrawn, Posting
 from paxos_rsm.lab.bank.audit import BankBooks, Sighting

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 
-from paxos_rsm.client.members import ask_members
+from paxos_rsm.client.cluster.members import ask_members
 from paxos_rsm.lab.local.errors import LocalClusterError
 
 POLL_INTERVAL_S = 0.02

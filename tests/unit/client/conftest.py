@@ -47,7 +47,7 @@ async def start_cluster(request, make_machine, monkeypatch):
         for module in (
             "client.coordination.follower",
             "client.leases",
-            "client.watch_stream",
+            "client.watches.watch_stream",
             "locking.kept_alive",
         ):
             monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", loop.time)

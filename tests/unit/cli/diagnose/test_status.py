@@ -12,7 +12,7 @@ import pytest
 
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.status import as_json
-from paxos_rsm.client.members import MemberStatus
+from paxos_rsm.client.cluster.members import MemberStatus
 from paxos_rsm.wire.codes import StatusCode
 from tests.unit.cli.helpers import run, shown
 

@@ -10,8 +10,8 @@ import pytest
 from rich.console import Console
 
 from paxos_rsm.cli.diagnose.top_screen import ASCII_BARS, draw, plot
-from paxos_rsm.client.members import Ballot, MemberStatus
-from paxos_rsm.client.overview import (
+from paxos_rsm.client.cluster.members import Ballot, MemberStatus
+from paxos_rsm.client.cluster.overview import (
     BusyClient,
     BusyKey,
     ClientName,

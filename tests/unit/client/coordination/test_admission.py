@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm import Busy, InvalidArgument
 from paxos_rsm.client.coordination import hold_key, waiters
-from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.locking import admission
 from tests.stage import settle, simulated
 from tests.unit.locking.contenders import begin, keys

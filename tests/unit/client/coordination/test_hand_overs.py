@@ -8,11 +8,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm.client import watch_stream
 from paxos_rsm.client.coordination import hold_key, waiters
-from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
-from paxos_rsm.client.watch_stream import WatchStream
+from paxos_rsm.client.watches import watch_stream
+from paxos_rsm.client.watches.watch_stream import WatchStream
 from paxos_rsm.locking.admission import admitted
 from paxos_rsm.locking.queue_entries import in_order
 from paxos_rsm.machines.base import Timeout

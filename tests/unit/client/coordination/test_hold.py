@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm import Busy, DeadlineExceeded, InvalidArgument, LeaseLost, ResourceExhausted, UnknownOutcome
 from paxos_rsm.client.coordination.hold_key import WATCH_DELAY_S
-from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.machines.kv.types import Compact
 from paxos_rsm.wire.codes import StatusCode

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import pytest
 
 from paxos_rsm import AsyncClient, InvalidArgument, LeaseLost
-from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination import hold_machine
+from paxos_rsm.client.coordination.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.hold_machine import Action, Event, HoldMachine, State
 from paxos_rsm.client.coordination.lock_state import LockState

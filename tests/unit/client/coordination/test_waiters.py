@@ -10,10 +10,10 @@ import pytest
 from paxos_rsm import Busy, LeaseLost
 from paxos_rsm.client.coordination import waiters
 from paxos_rsm.client.coordination.hold_key import HoldKey
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.client.coordination.waiters import SHORT_QUEUE
-from paxos_rsm.client.remote_kv import RemoteKv
-from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.transport.stream import ServerStream
+from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.locking import admission
 from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.test_admission import holders, queued

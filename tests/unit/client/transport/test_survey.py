@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from paxos_rsm._proto.admin_pb2 import StatusRequest, StatusResponse
-from paxos_rsm.client.members import STATUS
+from paxos_rsm.client.cluster.members import STATUS
 from paxos_rsm.client.transport import survey
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning

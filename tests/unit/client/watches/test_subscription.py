@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.errors import Compacted
 
 

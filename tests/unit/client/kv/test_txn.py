@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult, txn_command, txn_result
+from paxos_rsm.client.kv.txn import Compare, Op, TxnBuilder, TxnResult, txn_command, txn_result
 from paxos_rsm.client.types import GetResult, KeyValue, PutResult, RangeResult
 from paxos_rsm.errors import ClientError, InvalidArgument
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client import commands
-from paxos_rsm.client.commands import (
+from paxos_rsm.client.kv import commands
+from paxos_rsm.client.kv.commands import (
     get_query,
     kv_command,
     lease_id,

@@ -4,7 +4,7 @@ A range without an end stops at the end of the prefix. The key that equals the p
 """
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.kv.commands import to_bytes
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag

@@ -3,7 +3,7 @@
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
-from paxos_rsm.client.blocks import PairedExit, entered_block
+from paxos_rsm.client.coordination.blocks import PairedExit, entered_block
 
 
 class Manager:

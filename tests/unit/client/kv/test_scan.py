@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm import Compacted, InvalidArgument
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.scan import FIRST_LIMIT
+from paxos_rsm.client.kv.scan import FIRST_LIMIT
 from tests.stage import simulated
 
 pytestmark = simulated

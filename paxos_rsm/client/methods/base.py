@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.core import ClientCore
-from paxos_rsm.client.namespace import ROOT, Namespace
+from paxos_rsm.client.kv.commands import to_bytes
+from paxos_rsm.client.kv.namespace import ROOT, Namespace
 from paxos_rsm.client.transport.session import SessionStream
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.util.arguments import checked_timeout

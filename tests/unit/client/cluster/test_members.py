@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
 from paxos_rsm.client import AsyncClient, Member
-from paxos_rsm.client.members import add_member, ask_members, change_member, find_member, move_leader
+from paxos_rsm.client.cluster.members import add_member, ask_members, change_member, find_member, move_leader
 from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import StatusCode

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.client.base import ClientBase
+from paxos_rsm.client.methods.base import ClientBase
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_flag
 
 if TYPE_CHECKING:  # methods import these when they need them
-    from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
-    from paxos_rsm.client.overview import Overview
+    from paxos_rsm.client.cluster.members import Change, Member, MemberRef, MemberStatus
+    from paxos_rsm.client.cluster.overview import Overview
 
 
 class ClusterMethods(ClientBase):
@@ -21,7 +21,7 @@ class ClusterMethods(ClientBase):
 
     async def members(self, *, timeout_s: float | None = None) -> list[Member]:
         """Returns the members of the cluster, sorted by name."""
-        from paxos_rsm.client.members import list_members
+        from paxos_rsm.client.cluster.members import list_members
 
         return await list_members(self._core.calls, self._timeout(timeout_s))
 
@@ -34,7 +34,7 @@ class ClusterMethods(ClientBase):
         ``learner``, it waits for :meth:`member_promote` instead. Raises InvalidArgument if the cluster refuses the
         change.
         """
-        from paxos_rsm.client.members import add_member, member_of, members_of
+        from paxos_rsm.client.cluster.members import add_member, member_of, members_of
 
         learner = checked_flag("learner", learner)
         answer = await add_member(self._core.calls, _checked_url(peer_url), learner, self._timeout(timeout_s))
@@ -65,7 +65,7 @@ class ClusterMethods(ClientBase):
         self, change: Change, member: MemberRef, timeout_s: float | None, **fields: Any
     ) -> list[Member]:
         """Applies a membership change, updates this client's endpoints, and returns the new members."""
-        from paxos_rsm.client.members import change_member, members_of
+        from paxos_rsm.client.cluster.members import change_member, members_of
 
         answer = await change_member(self._core.calls, member, change, self._timeout(timeout_s), **fields)
         members = members_of(answer.members)
@@ -78,7 +78,7 @@ class ClusterMethods(ClientBase):
         Returns the id of the new leader. Raises InvalidArgument if that voter cannot lead, and Unavailable if the
         transfer fails for another reason.
         """
-        from paxos_rsm.client.members import move_leader
+        from paxos_rsm.client.cluster.members import move_leader
 
         return (await move_leader(self.endpoints, to, self._timeout(timeout_s))).after
 
@@ -91,7 +91,7 @@ class ClusterMethods(ClientBase):
 
         With access control, a client that is not logged in gets only its endpoints, with ``hides_members`` set.
         """
-        from paxos_rsm.client.members import ask_members
+        from paxos_rsm.client.cluster.members import ask_members
 
         return await ask_members(self.endpoints, self._timeout(timeout_s))
 
@@ -101,9 +101,10 @@ class ClusterMethods(ClientBase):
         One server answers for the whole cluster, and the client learns the other servers' addresses from it. Lock names
         are reported in full, even in a :meth:`namespace`.
         """
-        from paxos_rsm.client.overview import ask_overview
+        from paxos_rsm.client.cluster.overview import ask_overview
 
-        return await ask_overview(self._core, self._timeout(timeout_s))
+        core, timeout_s = self._core, self._timeout(timeout_s)
+        return await ask_overview(core.calls, core.configured_endpoints, core.use_members, timeout_s)
 
 
 def _checked_url(peer_url: object) -> str:

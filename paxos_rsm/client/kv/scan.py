@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.commands import range_query, range_result
-from paxos_rsm.client.namespace import Namespace
+from paxos_rsm.client.kv.commands import range_query, range_result
+from paxos_rsm.client.kv.namespace import Namespace
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.errors import InvalidArgument

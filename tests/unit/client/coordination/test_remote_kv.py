@@ -2,8 +2,8 @@
 
 from contextlib import aclosing
 
-from paxos_rsm.client.recipe_client import RecipeClient
-from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.coordination.remote_kv import RemoteKv
+from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.machines.kv.types import Compact
 from tests.stage import simulated
 from tests.unit.locking.contenders import (

@@ -1,6 +1,6 @@
 """The internal interface of a client, on which locks, groups, views and the other recipes are built."""
 
-from paxos_rsm.client.store_methods import StoreMethods
+from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.util.arguments import checked_timeout
 
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client import Problem
-from paxos_rsm.client.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
+from paxos_rsm.client.cluster.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
 from paxos_rsm.client.transport.endpoints import EndpointRing
 from paxos_rsm.errors import Unavailable
 
@@ -40,12 +40,8 @@ async def test_all_members_are_reported_and_their_addresses_learned():
     async def ask(*_):
         return ANSWER
 
-    core = SimpleNamespace(
-        calls=SimpleNamespace(ask=ask, ring=["127.0.0.1:1"]),
-        configured_endpoints=("127.0.0.1:1",),
-        use_members=learned.extend,
-    )
-    overview = await ask_overview(core, 5)
+    endpoints = ("127.0.0.1:1",)
+    overview = await ask_overview(SimpleNamespace(ask=ask, ring=endpoints), endpoints, learned.extend, 5)
     assert [member.client_urls for member in learned] == [("http://127.0.0.1:1",), ("http://127.0.0.1:2",)]
     one, two = overview.servers
     assert (one.status.name, one.status.endpoint, one.hears, one.divergent) == (
@@ -78,5 +74,4 @@ async def test_the_overview_of_a_cut_off_server_is_used_only_if_no_other_answers
             return answer
 
         ring = EndpointRing(["127.0.0.1:1", "127.0.0.1:2"])
-        core = SimpleNamespace(calls=SimpleNamespace(ask=ask, ring=ring), configured_endpoints=())
-        assert (await ask_overview(core, 5)).asked == expected
+        assert (await ask_overview(SimpleNamespace(ask=ask, ring=ring), (), None, 5)).asked == expected

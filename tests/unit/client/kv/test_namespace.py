@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm import Compare, GetResult, InvalidArgument, Op, RangeResult, TxnResult
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.namespace import Namespace
+from paxos_rsm.client.kv.namespace import Namespace
 from tests.stage import simulated
 
 pytestmark = simulated

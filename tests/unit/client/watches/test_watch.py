@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm import DeadlineExceeded, InvalidArgument
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.client.watch import filters_of
+from paxos_rsm.client.watches.watch import filters_of
 from tests.stage import simulated
 
 pytestmark = simulated

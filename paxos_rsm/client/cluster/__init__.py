@@ -1,0 +1,1 @@
+"""The cluster as a client sees it: its ``members``, and the ``overview`` of their health."""

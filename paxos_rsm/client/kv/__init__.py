@@ -1,0 +1,1 @@
+"""Builds the requests for the key-value store, and decodes their results. Read ``commands`` first."""
