@@ -1,0 +1,108 @@
+"""The numbers in docs/reference/limits.md and etcd.md. The tests of each mechanism use smaller limits."""
+
+import json
+
+import pytest
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm.config import Tuning, load_config
+from paxos_rsm.core.paxos.configuration_changes import MEMBERS_MAX
+from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
+from paxos_rsm.core.wal.writer import FULL_BYTES_MAX
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.etcd.gateway.gateway_calls import from_json
+from paxos_rsm.etcd.gateway.gateway_http import STREAM_OBJECT_BYTES_MAX
+from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.listening import client_budget
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
+from paxos_rsm.wire.memory_budget import ALLOCATION_BYTES, TOO_MANY, Allocation
+from tests.stage import simulated, staged, until
+from tests.unit.server.fakes import screen_of
+
+
+def test_the_limits_that_other_tests_scale_or_import_have_their_documented_values():
+    assert MEMBERS_MAX == 64
+    assert BUSY_MAX_S == 60
+    assert FULL_BYTES_MAX == 64 * MIB
+    assert STREAM_OBJECT_BYTES_MAX == 256 * KIB
+
+
+def test_the_size_of_requests_can_be_raised_to_64_mib():
+    assert load_config({"request_bytes_max": 64 * MIB}, {}).tuning.request_bytes_max == 64 * MIB
+    with pytest.raises(ConfigError, match="max-request-bytes"):
+        load_config({"request_bytes_max": 64 * MIB + 1}, {})
+
+
+@simulated
+async def test_a_request_beyond_8_mib_is_refused_by_the_transport(stage):
+    for size_bytes, code in (
+        (8 * MIB, StatusCode.INVALID_ARGUMENT),
+        (8 * MIB + 1, StatusCode.RESOURCE_EXHAUSTED),
+    ):
+        request = kv_pb2.PutRequest(key=b"k", value=bytes(size_bytes - 8))
+        assert request.ByteSize() == size_bytes
+        assert (await stage.refused("KV/Put", request))[0] == code
+
+
+@simulated
+async def test_a_json_request_has_at_most_1000_braces_brackets_and_commas(stage):
+    def convert(commas):
+        body = json.dumps({"unknown": [0] * (commas + 1)}).encode()
+        return from_json(kv_pb2.RangeRequest, body, screen_of(stage))
+
+    assert await convert(998) == b""
+    with pytest.raises(StatusError, match="commas"):
+        await convert(999)
+
+
+@simulated
+async def test_a_range_stream_sorts_at_most_2000_keys(stage):
+    request = "KV/RangeStream key: 'k' range_end: 'l' sort_target: MOD"
+    keys = [b"k%d" % number for number in range(2_000)]
+    for key in keys:
+        stage.machine.execute(Put(key))
+    chunks = await (await stage.stream(request)).rest()
+    assert [kv.key for chunk in chunks for kv in chunk.range_response.kvs] == keys
+    stage.machine.execute(Put(b"k"))
+    assert (await (await stage.stream(request)).ended())[0] == StatusCode.UNIMPLEMENTED
+
+
+@simulated
+@pytest.mark.parametrize(("quota_bytes", "reserve_bytes"), [(6_553_500, 65_536), (6_553_700, 65_537)])
+async def test_the_reserve_is_a_hundredth_of_the_quota_and_at_least_64_kib(quota_bytes, reserve_bytes):
+    async with staged(quota_backend_bytes=quota_bytes) as stage:
+        await until(lambda: stage.machine.rules)
+        assert stage.machine.rules.reserve_bytes == reserve_bytes
+
+
+@simulated
+@pytest.mark.parametrize(
+    ("name", "tuning", "limit_mib"),
+    [("requests", {}, 64), ("answers", {}, 128), ("answers", {"results_bytes_max": MIB}, 64)],
+)
+async def test_large_messages_wait_when_the_memory_for_clients_is_used(name, tuning, limit_mib):
+    pool = getattr(client_budget(Tuning(**tuning)), name)
+    Allocation(pool, "ann", pytest.fail).count((limit_mib - 2) * MIB - ALLOCATION_BYTES)
+    Allocation(pool, "ann", pytest.fail).count_as_reserved(MIB - ALLOCATION_BYTES)
+    assert pool.fits(MIB)
+    assert not pool.fits(MIB + 1)
+
+
+@simulated
+async def test_watches_are_held_back_beyond_64_mib_of_events():
+    pool = client_budget(Tuning()).events
+    events = Allocation(pool, "ann", pytest.fail)
+    events.count(64 * MIB - ALLOCATION_BYTES)
+    assert not pool.is_under_pressure
+    events.count(events.size_bytes + 1)
+    assert pool.is_under_pressure
+
+
+@simulated
+async def test_about_1000_large_requests_can_wait():
+    pool, refused = client_budget(Tuning()).requests, []
+    for _ in range(1_100):
+        Allocation(pool, "ann", refused.append).ask(MIB, lambda: None, kept_bytes=SMALL_BYTES)
+    assert 990 <= len(pool.waiters) <= 1_010
+    assert set(refused) == {TOO_MANY}
