@@ -4,21 +4,25 @@ import json
 
 import pytest
 
+from paxos_rsm import Replicated, command
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.config import Tuning, load_config
 from paxos_rsm.core.paxos.configuration_changes import MEMBERS_MAX
 from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
 from paxos_rsm.core.wal.writer import FULL_BYTES_MAX
-from paxos_rsm.errors import ConfigError
+from paxos_rsm.errors import RequestTooLarge
 from paxos_rsm.etcd.gateway.gateway_calls import from_json
 from paxos_rsm.etcd.gateway.gateway_http import STREAM_OBJECT_BYTES_MAX
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.bootstrap.machine_loading import load_store
 from paxos_rsm.server.listening import client_budget
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
 from paxos_rsm.wire.memory_budget import ALLOCATION_BYTES, TOO_MANY, Allocation
 from tests.stage import simulated, staged, until
 from tests.unit.server.fakes import screen_of
+
+LARGEST_BYTES = 33_488_896
 
 
 def test_the_limits_that_other_tests_scale_or_import_have_their_documented_values():
@@ -28,10 +32,48 @@ def test_the_limits_that_other_tests_scale_or_import_have_their_documented_value
     assert STREAM_OBJECT_BYTES_MAX == 256 * KIB
 
 
-def test_the_size_of_requests_can_be_raised_to_64_mib():
-    assert load_config({"request_bytes_max": 64 * MIB}, {}).tuning.request_bytes_max == 64 * MIB
-    with pytest.raises(ConfigError, match="max-request-bytes"):
-        load_config({"request_bytes_max": 64 * MIB + 1}, {})
+@pytest.mark.parametrize("setting", ["request_bytes_max", "entry_bytes_max"])
+def test_a_size_that_the_log_cannot_store_is_lowered_with_a_warning(setting):
+    warnings = []
+    load_config({setting: LARGEST_BYTES}, {}, warn=warnings.append)
+    assert not warnings
+    load_config({setting: LARGEST_BYTES + 1}, {}, warn=warnings.append)
+    assert "lowered" in warnings[0]
+
+
+@simulated
+@pytest.mark.slow
+async def test_the_largest_request_is_stored_and_a_larger_one_is_refused():
+    async with staged(request_bytes_max=64 * MIB) as stage, stage.client(timeout_s=60) as client:
+        with pytest.raises(RequestTooLarge):
+            await client.put("k", bytes(32 * MIB))
+        larger = kv_pb2.PutRequest(key=b"k", value=bytes(LARGEST_BYTES))
+        assert (await stage.refused("KV/Put", larger))[0] == StatusCode.INVALID_ARGUMENT
+        assert (await client.put("k", bytes(LARGEST_BYTES))).revision == 2
+
+
+@simulated
+async def test_a_batch_fits_into_a_record_of_the_log():
+    async with staged(entry_bytes_max=128 * MIB) as stage:
+        assert stage.loop.replica.node._core.settings.entry_bytes_max == LARGEST_BYTES
+
+
+class Upload(Replicated):
+    head: bytes = b""
+
+    @command
+    def keep_head(self, data: bytes) -> int:
+        self.head = data[:MIB]
+        return len(data)
+
+
+@simulated
+@pytest.mark.slow
+async def test_the_largest_call_of_an_object_leaves_space_for_its_effect():
+    machine, size_bytes = load_store({"upload": Upload}), LARGEST_BYTES - KIB
+    async with staged(machine, request_bytes_max=64 * MIB) as stage, stage.client(timeout_s=60) as client:
+        upload = client.object(Upload, "upload")
+        assert await upload.call(Upload.keep_head, bytes(size_bytes)) == size_bytes
 
 
 @simulated
