@@ -29,6 +29,34 @@ def test_help_lists_every_command_under_its_heading():
     assert run("-h").stdout == result.stdout
 
 
+def test_help_begins_with_the_first_steps_and_lists_commands_before_options():
+    text = run("--help").stdout
+    first_screen = "\n".join(text.splitlines()[:24])
+    for step in ("cluster", "put", "get", "log"):
+        assert re.search(rf"^ +paxos-rsm {step} ", first_screen, re.MULTILINE)
+    assert max(text.index(f"\n{heading}:") for heading in COMMANDS) < text.index("\nOptions:")
+    assert max(map(len, text.splitlines())) <= 80
+
+
+def summaries(group, *path):
+    """Yields the path of each group, with the names and first sentences of its commands."""
+    context = click.Context(group)
+    commands = {name: group.get_command(context, name) for name in group.list_commands(context)}
+    yield path, {name: re.split(r"(?<=\.)\s", each.help)[0] for name, each in commands.items()}
+    for name, each in commands.items():
+        if isinstance(each, click.Group):
+            yield from summaries(each, *path, name)
+
+
+def test_help_cuts_off_no_summary_at_80_columns():
+    groups = dict(summaries(cli))
+    assert {(), ("member",), ("check",)} < set(groups)
+    for path, sentences in groups.items():
+        text = "".join(run(*path, "--help").stdout.split())  # click's test runner has 80 columns
+        for name, sentence in sentences.items():
+            assert name + "".join(sentence.split()) in text, (*path, name)
+
+
 @pytest.mark.slow
 def test_every_help_text_has_examples():
     for name in FUNCTIONS:
