@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+import pydoc
 import re
 import subprocess
 import sys
@@ -132,6 +133,15 @@ def test_the_reference_has_every_exported_name():
     modules = [each for each in map(importlib.import_module, interface.MODULES) if hasattr(each, "__all__")]
     missing = {name for each in modules for name in each.__all__ if id(getattr(each, name)) not in listed}
     assert missing == {"__version__", "models", "pytest_configure"}
+
+
+@pytest.mark.slow
+def test_each_api_page_says_how_to_read_it_in_a_clone():
+    for page in ROOT.glob("docs/reference/python/*.md"):
+        text = page.read_text(encoding="utf-8")
+        (name,) = re.findall(r"`python -m pydoc (\S+)`", text)
+        assert f"\n::: {name}\n" in text
+        assert pkgutil.resolve_name(name).__doc__.splitlines()[0] in pydoc.render_doc(name)
 
 
 def test_only_one_page_says_how_to_install_the_package():
