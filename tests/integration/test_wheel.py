@@ -18,6 +18,7 @@ from paxos_rsm.testing import PortHolder
 from tests.forms import long_only
 from tests.integration.conftest import ROOT
 from tests.integration.test_reader import Reader
+from tests.manual import blocks
 
 
 def run(*command, cwd):
@@ -82,14 +83,23 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert run(command, "get", "greeting", "--endpoints", endpoint, cwd=tmp_path) == "greeting\nhello\n"
         assert cluster.terminate() == {"n1": 0}
 
-    # With the extra `objects`, it runs the README's examples.
-    link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
+    # Without extras, it runs the README's examples.
     (tmp_path / "reader").mkdir()
     with PortHolder() as holder, closing(Reader(tmp_path / "reader", holder.take_row(6)[0])) as reader:
         reader.environment["PATH"] = f"{python.parent}:{reader.environment['PATH']}"
         assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
+        assert "ModuleNotFoundError" in reader.run("python -c 'import msgspec'")[1]
         reader.read("README.md")
-        assert reader.printed == "OK\ngreeting\nhello\nb'blue'\n3\n"
+        assert reader.printed.startswith("OK\ngreeting\nhello\nslot  ballot  entry\n")
+        assert "put greeting (5 bytes)" in reader.printed
+        assert reader.printed.endswith("\nblue\nlocked\ndone\n")
+
+        # With the extra `objects`, it runs the first replicated object.
+        link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
+        servers, program = blocks("docs/start/first-object.md", begin="## 2.", end="## 4.")
+        reader.shell(servers.text)
+        (reader.folder / "shop.py").write_text(reader.here(program.text))
+        assert reader.type("python shop.py") == "3\nnot enough: bolt\n"
         assert reader.type("python shop.py") == "6\n"
 
 
