@@ -197,4 +197,4 @@ def test_the_simulators(reader):
 def test_the_fixtures_for_pytest(reader):
     page = blocks("docs/build/testing.md", end="## Simulate a program")
     (reader.folder / "test_page.py").write_text("\n".join(block.text for block in page))
-    assert "5 passed" in reader.type("python -m pytest -q test_page.py")
+    assert "7 passed" in reader.type("python -m pytest -q test_page.py")
