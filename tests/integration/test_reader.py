@@ -190,7 +190,8 @@ def test_the_simulators(reader):
     (reader.folder / "repeat.py").write_text(f"from test_locks import *\n\n{repeating}")
     assert reader.run("python repeat.py")[0] == 1
     assert (reader.folder / "seed0.txt").exists()
-    (reader.folder / "test_more.py").write_text(program)
+    sample = re.sub(r"seeds=\d+", "seeds=3", program)  # `make worlds` runs more of them
+    (reader.folder / "test_more.py").write_text(sample)
     assert "1 passed" in reader.type("python -m pytest -q test_more.py")
 
 

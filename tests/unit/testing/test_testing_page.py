@@ -12,7 +12,7 @@ import pytest
 
 from examples import locks
 from examples.lock_workload import LockWorkload
-from paxos_rsm.testing import SimulationFailed, simulate
+from paxos_rsm.testing import ProgramFailed, SimulationFailed, simulate, simulate_program
 
 pytestmark = pytest.mark.manual
 
@@ -56,6 +56,17 @@ def test_the_bug_is_found_as_the_page_says(page, monkeypatch):
     assert failed.value.commands[-1].startswith(b"release door ")
     # A short run is enough: one client has the lock, two wait for it, and the lock passes to the one that releases it.
     assert 4 <= len(failed.value.commands) <= 30
+
+
+@pytest.mark.slow
+def test_the_seeds_of_the_page_find_the_missing_fencing_token():
+    (program,) = [text for _, _, text in BLOCKS if "async def program" in text]
+    (unfenced,) = re.findall(r"`(world\.process\(cashier.*?)`", PAGE)
+    names = {}
+    exec(program.replace("world.process(cashier, cluster.endpoints)", unfenced), names)
+    names["simulate_program"] = partial(simulate_program, minimize_s=0)
+    with pytest.raises(ProgramFailed, match="AssertionError"):
+        names["test_every_payment_is_booked_once"]()
 
 
 def test_the_fixed_machine_passes_and_its_workload_rejects_wrong_answers():
