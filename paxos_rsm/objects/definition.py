@@ -5,6 +5,7 @@ import typing
 from collections.abc import Iterable
 from typing import Any
 
+from paxos_rsm.objects.call_encoding import CurrentMethod
 from paxos_rsm.objects.codec.annotations import attributes_of
 from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
 from paxos_rsm.objects.codec.reader import TypeReader
@@ -57,8 +58,9 @@ class Definition:
         self.calls: dict[bytes, Method] = {}
         """The methods by the names in calls."""
         marks = {name: marked for name, value in declared.items() if (marked := getattr(value, METHOD, None))}
+        method: Method
         for name, marked in marks.items():
-            method = self.methods[name] = Method(cls, name, marked, reader)
+            method = self.methods[name] = CurrentMethod(cls, name, marked, reader)
             other = self.calls.setdefault(method.sent_as.encode(), method)
             if other is not method:
                 raise TypeError(
@@ -73,7 +75,7 @@ class Definition:
         lease_versions = [method.since for method in self.methods.values() if method.grants_lease]
         functions = LEASE_FUNCTIONS if lease_versions else {}
         self.lease_commands = {
-            name: Method(cls, name, Marked(getattr(cls, function), True, since=min(lease_versions)))
+            name: CurrentMethod(cls, name, Marked(getattr(cls, function), True, since=min(lease_versions)))
             for name, function in functions.items()
         }
         """The commands that a program sends for its leases."""

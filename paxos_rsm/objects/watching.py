@@ -12,8 +12,9 @@ from typing import Annotated, Any, Generic, Self, TypeVar
 from msgspec import Meta
 
 from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
+from paxos_rsm.objects.call_encoding import CurrentMethod
 from paxos_rsm.objects.codec.reader import TypeReader
-from paxos_rsm.objects.methods import Marked, Method
+from paxos_rsm.objects.methods import Marked
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.util.arguments import checked_wait
 
@@ -22,7 +23,7 @@ E = TypeVar("E")
 LIST: Any = list
 
 
-class EventQuery(Method):
+class EventQuery(CurrentMethod):
     """The query for events, which calls :meth:`Events.after`."""
 
     def __init__(self, owner: type, name: str, event: Any, reader: TypeReader) -> None:

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 import pytest
 
 from paxos_rsm.errors import CommandFailed, InvalidArgument
-from paxos_rsm.objects.methods import Marked, Method
+from paxos_rsm.objects.call_encoding import CurrentMethod
+from paxos_rsm.objects.methods import Marked
 from tests.raised import raised
 
 
@@ -28,7 +29,7 @@ class Shop:
 
 def method(name, raises=()):
     """Returns a method of Shop as a command that declares the exceptions ``raises``."""
-    return Method(Shop, name, Marked(getattr(Shop, name), True, raises))
+    return CurrentMethod(Shop, name, Marked(getattr(Shop, name), True, raises))
 
 
 def run(called, *arguments, **named):

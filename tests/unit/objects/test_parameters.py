@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.objects.methods import Marked, Method
+from paxos_rsm.objects.call_encoding import CurrentMethod
+from paxos_rsm.objects.methods import Marked
 
 
 def earlier(self, order: int, days: int = 1, *, dry_run: bool = False): ...
@@ -18,7 +19,7 @@ def later(self, id: int, days: int = 2, *, force: bool = False, dry_run: bool = 
 
 
 def result_of(*arguments, **named):
-    caller, server = (Method(object, "refund", Marked(each, True)) for each in (earlier, later))
+    caller, server = (CurrentMethod(object, "refund", Marked(each, True)) for each in (earlier, later))
     return caller.result(server.run(None, caller.call(arguments, named).partition(b"\0")[2]))
 
 
@@ -49,5 +50,5 @@ def test_a_sentinel_default_keeps_its_identity():
     def is_omitted(self, value: Any = MISSING) -> bool:
         return value is MISSING
 
-    method = Method(object, "is_omitted", Marked(is_omitted, False))
+    method = CurrentMethod(object, "is_omitted", Marked(is_omitted, False))
     assert method.result(method.run(None, method.call((), {}).partition(b"\0")[2]))
