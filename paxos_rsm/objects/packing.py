@@ -108,7 +108,7 @@ class Packing:
             vars(others).update({name: state[name] for name in shapes if name not in hashes})
             others_journal: Journal = vars(others)["_journal"]
             others_journal.time_ms = journal.time_ms
-            others_journal.edition = journal.edition
+            others_journal.store_like(journal)
             others_journal.lock()
             for name, expected in hashes.items():
                 self.compute(name, shapes[name], others, expected)
@@ -119,7 +119,7 @@ class Packing:
         if name not in self.computed:
             raise self._missing(f"function that computes {name}")
         journal, scratch = vars(others)["_journal"], Journal()
-        scratch.edition = journal.edition
+        scratch.store_like(journal)
         value = self._run(self.computed[name], others, lambda value: shape.store(value, scratch))
         parts = shape.parts(value)
         if _hash(parts) != expected:

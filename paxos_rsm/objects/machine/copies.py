@@ -50,26 +50,26 @@ class CopyFeed:
     @property
     def is_outdated(self) -> bool:
         """Whether the copy must be replaced, because an object has changed other than by effects, as by a new form."""
-        return any(machine.uncopied is None for machine in self.loaded.values())
+        return any(machine.stored.uncopied is None for machine in self.loaded.values())
 
     def messages(self, jobs: list[Job], start: RoundStart) -> Iterator[bytes]:
         """Returns the messages that bring the copy to the state as of this call, and request a round."""
         updates = {
-            name: CopyUpdate(machine.uncopied, machine.state_version, set(machine.quarantined))
+            name: CopyUpdate(machine.stored.uncopied, machine.stored.state_version, set(machine.quarantined))
             for name, machine in self.loaded.items()
-            if machine.uncopied
+            if machine.stored.uncopied
         }
         new = {name: self._objects[name] for job in jobs for name, _ in job.calls if name not in self.loaded}
         self.loaded |= new
         for name in (*updates, *new):
-            self.loaded[name].uncopied = []
+            self.loaded[name].stored.uncopied = []
         snapshots = [chain(filter(None, machine.snapshot()), [b""]) for machine in new.values()]
         return chain([msgspec.msgpack.encode(RoundRequest(jobs, start, updates, list(new)))], *snapshots)
 
     def close(self) -> None:
         """Stops collecting effects. The next messages are for a new copy."""
         for machine in self.loaded.values():
-            machine.uncopied = None
+            machine.stored.uncopied = None
         self.loaded = {}
 
 
@@ -79,14 +79,17 @@ class ObjectCopies:
     def __init__(self, objects: Machines) -> None:
         self.objects = objects
         for machine in objects.values():
-            machine.may_drop_data = True  # the server has decided that already
+            machine.local.may_drop_data = True  # the server has decided that already
 
     def update(self, request: RoundRequest, receive: Callable[[], bytes]) -> None:
         """Brings the copy to the applied state. ``receive`` returns the messages after the request."""
         for name, update in request.updates.items():
             machine = self.objects[name]
             machine.follow(update.effects)
-            if (machine.state_version, set(machine.quarantined)) != (update.version, update.quarantined):
+            if (machine.stored.state_version, set(machine.quarantined)) != (
+                update.version,
+                update.quarantined,
+            ):
                 raise InvariantViolation(f"the executor's copy of {name!r} could not follow the log")
         for name in request.loads:
             self.objects[name].restore(iter(receive, b""))

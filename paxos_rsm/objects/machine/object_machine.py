@@ -27,10 +27,12 @@ from paxos_rsm.machines.base import (
 from paxos_rsm.machines.effects import StateVersion, Work
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_to_json
 from paxos_rsm.objects.machine.calls import failure
 from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind, as_exception
-from paxos_rsm.objects.machine.forms import FIRST_VERSION
+from paxos_rsm.objects.machine.form_notices import DECODE_NEW_FORM, next_notice
+from paxos_rsm.objects.machine.local_class import LocalClass
 from paxos_rsm.objects.machine.operations import (
     DELETE,
     DUMP,
@@ -40,8 +42,9 @@ from paxos_rsm.objects.machine.operations import (
     document_in,
     replace_state,
 )
-from paxos_rsm.objects.machine.rounds import RunsRounds
-from paxos_rsm.objects.machine.stored_object import StoredObject, name_in
+from paxos_rsm.objects.machine.rounds import DECODE_PART, PART, EffectPart, RunsRounds, join
+from paxos_rsm.objects.machine.snapshots import ObjectSnapshots
+from paxos_rsm.objects.machine.stored_object import StoredObject
 from paxos_rsm.objects.methods import RETURNED, Outcome, refusal
 from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.state.containers import ENCODE
@@ -57,19 +60,61 @@ DECODE_CONDITIONAL = msgspec.msgpack.Decoder(tuple[StateVersion, int, StateVersi
 log = logging.getLogger(__name__)
 
 
-class ObjectMachine(StoredObject, RunsRounds):
+class ObjectMachine(RunsRounds):
     """Runs one replicated object, with the optional interfaces for effects, time, forms and waiting queries."""
 
     objects: "Mapping[str, ObjectMachine]"
+    name: str
+    """The name in ``--object``. Empty for the object of ``--machine``."""
+    _stored_class = StoredObject
+    _snapshots_class = ObjectSnapshots
 
     def __init__(self, replicated: Replicated) -> None:
-        RunsRounds.__init__(self, {"": self})
-        StoredObject.__init__(self, replicated)
+        super().__init__({"": self})
+        self.object = replicated
+        """The object on which calls run."""
+        self.local = LocalClass(definition_of(type(replicated)))
+        self.stored = self._stored_class(replicated, self.local)
+        self._snapshots = self._snapshots_class(self.stored)
+        self.objections = self.local.definition.objections
+        self.version = self.local.definition.version
+        self.versions = {VERSION: self.version}
+        self.forms = {VERSION: self.local.form.number}
+        self.changed_form_at = 0
+        """The last slot in which this server has replaced one form by another, or has deleted the object."""
+        self._seen: tuple[int, ...] | None = None
+        """The last command at the last call of :meth:`has_changed`. None: the state is new."""
+        self._queries_changed = 0
+        """The last form that may have changed the results of queries, so that those that wait are repeated."""
         self._upload: list[bytes] = []
         """The parts of the last load that this server has received as the leader."""
         self._pending_reported: set[str] = set()
         self._later_answers: Iterator[bytes] = iter(())
         """Those of the last effect. The rest of its frame takes all of them."""
+
+    @property
+    def exists(self) -> bool:
+        """Whether the log says that all members have the class."""
+        return self.stored.form.exists
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether the log has the effects of this object's commands."""
+        return self.stored.form.has_effects
+
+    @property
+    def is_deleted(self) -> bool:
+        return self.stored.is_deleted
+
+    @property
+    def quarantined(self) -> Mapping[str, int]:
+        """The slot from which each object is quarantined, by its name in the folder, or under an empty name."""
+        return self.stored.quarantine.slots
+
+    @property
+    def parts(self) -> list[EffectPart]:
+        """The first parts of a large effect or form."""
+        return self.stored.parts
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -79,7 +124,7 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
         """Executes several commands, faster than one at a time."""
-        return self._calls.execute(self.object, commands, zip(repeat(at.slot), count(at.index)))
+        return self.stored.calls.execute(self.object, commands, zip(repeat(at.slot), count(at.index)))
 
     def encode_result(self, result: bytes) -> bytes:
         """Returns an answer, which is encoded already."""
@@ -92,34 +137,34 @@ class ObjectMachine(StoredObject, RunsRounds):
         return self._query("", request)
 
     def _query(self, name: str, request: bytes) -> bytes:
-        if name in self.quarantined:
+        if name in self.stored.quarantine.slots:
             return self._quarantine_failure(name)
-        self._calls.object_name = self.name + name
+        self.stored.calls.object_name = self.name + name
         with self.executor.around_query:
-            return self._calls.query(self.object, request, self.executor.limit_query)
+            return self.stored.calls.query(self.object, request, self.executor.limit_query)
 
     def begin(self) -> int:
         """Begins a transaction of several calls. Returns its mark for :meth:`end`."""
-        return self._journal.begin_from_log()
+        return self.stored.journal.begin_from_log()
 
     def end(self, mark: int, *, undo: bool) -> None:
         """Ends a transaction. With ``undo``, the state is as it was at its beginning."""
-        self._journal.end(mark, undo=undo)
+        self.stored.journal.end(mark, undo=undo)
 
     def has_changed(self) -> bool:
         """Whether a command was executed since the last call."""
-        seen, self._seen = self._seen, self._journal.at
+        seen, self._seen = self._seen, self.stored.journal.at
         return seen != self._seen
 
     def part_of(self, _request: bytes) -> object:
         """Returns a value that changes whenever waiting queries must run again (see DividedStateMachine)."""
-        return self._journal, self._journal.at, self._queries_changed
+        return self.stored.journal, self.stored.journal.at, self._queries_changed
 
     # ---- effects -------------------------------------------------------------------------------------------
 
     def needs_effect(self, work: bytes | Timeout) -> bool:
         """Whether work must go to the executor. All commands must, because effects may be switched on meanwhile."""
-        return isinstance(work, bytes) or (work.timer > 0 and not self._rules.replays_commands)
+        return isinstance(work, bytes) or (work.timer > 0 and not self.stored.rules.replays_commands)
 
     def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
         for each in work:
@@ -133,7 +178,7 @@ class ObjectMachine(StoredObject, RunsRounds):
 
         The last part of an uploaded dump becomes the whole dump.
         """
-        if not self.has_effects:
+        if not self.stored.form.has_effects:
             return None
         if isinstance(call, bytes) and (rest := self._split_name(call)[1]).startswith(OPERATION):
             kind = JobKind.LOAD if rest.startswith(LOAD) else JobKind.BOOKKEEPING
@@ -144,7 +189,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         self, _caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
     ) -> list[bytes]:
         """Returns the answers to commands, up to the first stale effect. An old log runs the commands instead."""
-        if self._rules.replays_commands:
+        if self.stored.rules.replays_commands:
             return self.apply_batch(commands, at)
         answers = []
         for index, effect in enumerate(effects[: len(commands)], at.index):
@@ -161,27 +206,28 @@ class ObjectMachine(StoredObject, RunsRounds):
         """Applies an effect from the log, and returns its answer. None: it is stale or missing."""
         if conditional == SHARED:
             return next(self._later_answers, None)
-        if not (conditional and self.has_effects):
+        stored = self.stored
+        if not (conditional and stored.form.has_effects):
             return None
         base, time_ms, version, effect = DECODE_CONDITIONAL(conditional)
-        if base != self.state_version or time_ms != self._journal.time_ms:
+        if base != stored.state_version or time_ms != stored.journal.time_ms:
             return None
         mark = self.begin()
         answer = self.apply_effect(effect, at)
-        if self.exists:
-            self._journal.assign(self, "state_version", version)
-            if self.uncopied is not None:
-                self._journal.record(self.uncopied.pop)  # its transaction may still fail
-                self.uncopied.append(conditional)
-            self._journal.end(mark)
+        if stored.form.exists:
+            stored.journal.assign(stored, "state_version", version)
+            if stored.uncopied is not None:
+                stored.journal.record(stored.uncopied.pop)  # its transaction may still fail
+                stored.uncopied.append(conditional)
+            stored.journal.end(mark)
         return answer
 
     def follow(self, conditionals: Iterable[bytes]) -> None:
         """Applies effects to the executor's copy, which gets no notices and counts down no timers."""
         for conditional in conditionals:
-            _, self._journal.time_ms, _, _ = DECODE_CONDITIONAL(conditional)
+            _, self.stored.journal.time_ms, _, _ = DECODE_CONDITIONAL(conditional)
             self.apply_if_fresh(conditional, Position(0, 0))
-        self._journal.armed = []
+        self.stored.journal.armed = []
 
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
@@ -190,24 +236,27 @@ class ObjectMachine(StoredObject, RunsRounds):
 
         A call that needs code or state that some servers lack is refused. Such a timer, or one not due, has no effect.
         """
-        journal, base = self._journal, self.state_version
+        stored = self.stored
+        journal, base = stored.journal, stored.state_version
         journal.assign(journal, "time_ms", time_ms)
         if not isinstance(call, bytes) and not self._is_due(call):
             return b"", Outcome.RETURNED
         name = self._name_of(call)
-        if name in self.quarantined and not isinstance(call, bytes):
+        if name in stored.quarantine.slots and not isinstance(call, bytes):
             return b"", Outcome.REFUSED
-        self._calls.object_name = self.name + name
+        stored.calls.object_name = self.name + name
         mark = self.begin()
         try:
             if isinstance(call, bytes) and not stopped and self._split_name(call)[1].startswith(OPERATION):
                 effect = self._run_operation(*self._split_name(call))
-            elif name in self.quarantined and not stopped:
+            elif name in stored.quarantine.slots and not stopped:
                 effect = Effect(self._quarantine_failure(name), [], [])
             else:
                 effect = self.record(call, seed, stopped)
-            if self._not_in_form and (unknown := self._not_in_form & _attributes_changed_by(effect)):
-                attribute = f"{self._name}.{min(unknown).decode()}"
+            if stored.form.not_agreed and (
+                unknown := stored.form.not_agreed & _attributes_changed_by(effect)
+            ):
+                attribute = f"{self.local.name}.{min(unknown).decode()}"
                 raise NotAgreed(f"{attribute} is retired, or not all servers have it yet")
         except NotAgreed as error:
             self.end(mark, undo=True)
@@ -215,41 +264,45 @@ class ObjectMachine(StoredObject, RunsRounds):
                 if str(error) not in self._pending_reported:
                     self._pending_reported.add(str(error))
                     log.error(
-                        "a timer cannot run, and stays pending: %s", error, extra=self._calls.log_fields
+                        "a timer cannot run, and stays pending: %s", error, extra=stored.calls.log_fields
                     )
                 return b"", Outcome.REFUSED
             effect = Effect(refusal(f"{self.title_of(call)}: {error}"), [], [])
-        journal.assign(self, "state_version", version)
+        journal.assign(stored, "state_version", version)
         return ENCODE((base, time_ms, version, effect.encoded())), effect.answer[0]
 
     def can_batch(self, call: bytes | Timeout) -> bool:
         """Whether :meth:`compute_batch` can run a call. During a deployment, calls run one at a time."""
-        is_agreed = not self._rules.is_narrowed and not self._not_in_form and not self.quarantined
+        stored = self.stored
+        is_agreed = (
+            not stored.rules.is_narrowed and not stored.form.not_agreed and not stored.quarantine.slots
+        )
         return is_agreed and isinstance(call, bytes) and not call.startswith(OPERATION)
 
     def compute_batch(
         self, calls: Iterable[bytes], version: StateVersion, time_ms: int, seed: Position
     ) -> tuple[bytes, list[bytes]]:
         """Runs several calls at ``time_ms``. Returns one encoded effect for all of them, and their answers."""
-        journal, base = self._journal, self.state_version
+        stored = self.stored
+        journal, base = stored.journal, stored.state_version
         journal.assign(journal, "time_ms", time_ms)
         journal.begin_notes()
-        self._calls.object_name = self.name
+        stored.calls.object_name = self.name
 
         def without_caches() -> Iterator[bytes]:
             for call in calls:
                 yield call
-                self._caches.clear(self.object)
+                stored.caches.clear(self.object)
 
         try:
             seeds = zip(repeat(seed.slot), count(seed.index))
-            answers = self._calls.execute(self.object, without_caches(), seeds)
+            answers = stored.calls.execute(self.object, without_caches(), seeds)
             effect = self._effect(answers[0])
         finally:
             journal.notes = None
-            self._caches.clear(self.object)
+            stored.caches.clear(self.object)
         effect.later_answers = answers[1:]
-        journal.assign(self, "state_version", version)
+        journal.assign(stored, "state_version", version)
         return ENCODE((base, time_ms, version, effect.encoded())), answers
 
     def record(self, call: bytes | Timeout, seed: Position, stopped: str = "") -> Effect:
@@ -260,21 +313,22 @@ class ObjectMachine(StoredObject, RunsRounds):
         """
         if stopped:
             prefix = "" if isinstance(call, bytes) else "a timer failed: "
-            log.error("%s%s %s", prefix, self.title_of(call), stopped, extra=self._calls.log_fields)
-        self._journal.begin_notes()
+            log.error("%s%s %s", prefix, self.title_of(call), stopped, extra=self.stored.calls.log_fields)
+        self.stored.journal.begin_notes()
         try:
             if not isinstance(call, bytes):
                 return self._effect(self._fire(call.timer, seed, stopped) if self._is_due(call) else RETURNED)
             answer = failure(f"{self.title_of(call)} {stopped}") if stopped else self.apply(call, seed)
             return self._effect(answer)
         finally:
-            self._journal.notes = None
-            self._caches.clear(self.object)
+            self.stored.journal.notes = None
+            self.stored.caches.clear(self.object)
 
     def title_of(self, call: bytes | Timeout) -> str:
         """Returns ``Class.method`` for a call or the timeout of a running timer."""
         data = self._split_name(call)[1] if isinstance(call, bytes) else self._scheduled(call.timer).call
-        return f"{self._name}.{name_in(data)[:100].decode(errors='replace')}"
+        method = data.partition(b"\0")[0]
+        return f"{self.local.name}.{method[:100].decode(errors='replace')}"
 
     def _name_of(self, _call: bytes | Timeout) -> str:
         """Returns the name in its folder of the object that a call or a running timer is for."""
@@ -285,14 +339,14 @@ class ObjectMachine(StoredObject, RunsRounds):
         return "", call
 
     def _effect(self, answer: bytes) -> Effect:
-        patches = PatchWriter(vars(self.object), self._rules.shapes).patches()
-        return Effect(answer, patches, self._journal.armed.copy())
+        patches = PatchWriter(vars(self.object), self.stored.rules.shapes).patches()
+        return Effect(answer, patches, self.stored.journal.armed.copy())
 
     def apply_effect(self, data: bytes, at: Position) -> bytes:
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
-        journal, effect = self._journal, DECODE_EFFECT(data)
+        journal, effect = self.stored.journal, DECODE_EFFECT(data)
         if effect.clears:
-            self.mark_deleted(in_snapshots=not self._rules.is_old)
+            self.mark_deleted(in_snapshots=self.stored.rules.keeps_tombstones)
             self.changed_form_at = at.slot
             return RETURNED + b"%d" % at.slot
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
@@ -306,23 +360,19 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def _patch_or_quarantine(self, effect: Effect, slot: int) -> None:
         """Applies the changes of one object. If they do not fit, undoes them and quarantines that object."""
-        journal, name = self._journal, effect.name
+        journal, quarantine, name = self.stored.journal, self.stored.quarantine, effect.name
         mark, checksum = journal.begin_from_log(), journal.checksum
-        if name in self.quarantined and (effect.replaces or effect.deletes):
-            journal.assign(self, "quarantined", _all_but(name, self.quarantined))
-            journal.assign(self, "_missed", _all_but(name, self._missed))
-        if name not in self.quarantined:
+        if name in quarantine.slots and (effect.replaces or effect.deletes):
+            quarantine.release(name, journal)
+        if name not in quarantine.slots:
             if not (error := self._patch_or_undo(effect, mark, self._stops_server)):
                 return
-            if name not in self.quarantined:  # otherwise a load has failed
-                journal.assign(self, "quarantined", {name: slot} | self.quarantined)
-                journal.assign(self, "_missed", {name: []} | self._missed)
-            journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
+            if name not in quarantine.slots:  # otherwise a load has failed
+                quarantine.add(name, slot, journal)
+            journal.checksum, self.stored.uncopied = crc32(quarantine.for_digest(), checksum), None
             fields = {"object": self.name + name, "slot": slot, "error": error}
             log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
-        if effect.patches and name in self._missed:
-            journal.record(self._missed[name].pop)  # its transaction may still fail
-            self._missed[name].append(effect.patches)
+        quarantine.keep_missed(name, effect.patches, journal)
         rest = msgspec.structs.replace(effect, patches=[])  # a folder still counts its timers
         self._patch_or_undo(rest, self.begin(), self._stops_server)
 
@@ -340,17 +390,18 @@ class ObjectMachine(StoredObject, RunsRounds):
                 if is_fatal(error):
                     raise as_exception(error)  # noqa: B904
                 if cause:  # skips the step that cannot be undone, usually because its change has failed
-                    self._journal.changes.pop()
+                    self.stored.journal.changes.pop()
                 cause = cause or type(error).__name__
 
     def _stops_server(self, error: BaseException) -> bool:
         """Whether an effect has failed for lack of memory, or perhaps because of a class that is being deployed."""
-        if isinstance(error, MemoryError) or self._rules.lacking_members:
+        if isinstance(error, MemoryError) or self.stored.rules.lacking_members:
             return True
-        return not (self._rules.is_own or isinstance(error, LookupError | MissingZone))
+        return not (self.stored.rules.is_own or isinstance(error, LookupError | MissingZone))
 
     def apply_missed(self) -> list[str]:
-        missed = self._missed.items()
+        """Applies the effects that quarantined objects lack, as far as they fit. Returns the objects that took all."""
+        missed = self.stored.quarantine.missed.items()
         return [name for name, effects in missed if all(self._try_patches(name, each) for each in effects)]
 
     def _try_patches(self, name: str, patches: list[Patch]) -> bool:
@@ -366,37 +417,38 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def _quarantine_failure(self, name: str) -> bytes:
         return failure(
-            f"{self.name + name or self._name} is quarantined, because a logged change did not fit its state. An "
+            f"{self.name + name or self.local.name} is quarantined, because a logged change did not fit its state. An "
             "operator must dump and load it, or delete it (docs/operate/runbook.md#repair-or-remove-an-object)"
         )
 
     def _patch(self, effect: Effect) -> None:
-        patches = _without(self._lacking, effect.patches) if self._lacking else effect.patches
-        apply_patches(vars(self.object), self._rules.shapes, patches)
-        self._caches.clear(self.object)
+        lacking = self.stored.form.lacking
+        patches = _without(lacking, effect.patches) if lacking else effect.patches
+        apply_patches(vars(self.object), self.stored.rules.shapes, patches)
+        self.stored.caches.clear(self.object)
 
     # ---- dump, load and delete (operations.py) -------------------------------------------------------------
 
     def _dump(self, name: str) -> bytes:
         """Answers the DUMP query with JSON. It has no time limit, so that an object of any size can be repaired."""
         try:
-            document = None if self.is_deleted else self._latest_document(name)
+            document = None if self.stored.is_deleted else self._latest_document(name)
             return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
         except (Exception, NotAgreed) as error:
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
     def _latest_document(self, name: str) -> dict[str, Any] | None:
         """Includes the missed effects that fit now. A copy takes them, because only the log may change the state."""
-        if not any(name in ("", each) for each in self._missed):
+        if not any(name in ("", each) for each in self.stored.quarantine.missed):
             return self.document(name)
         copy = type(self)(type(self.object)())
-        copy.name, copy.may_drop_data = self.name, True
+        copy.name, copy.local.may_drop_data = self.name, True
         copy.restore(self.snapshot())
         copy.apply_missed()
         return copy.document(name)
 
     def document(self, _name: str) -> dict[str, Any] | None:
-        return state_to_json(self._rules, self.object)
+        return state_to_json(self.stored.rules, self.object)
 
     def _run_operation(self, name: str, call: bytes) -> Effect:
         """Runs a load or a delete, and returns its effect. An error undoes it and becomes a refusal."""
@@ -411,13 +463,13 @@ class ObjectMachine(StoredObject, RunsRounds):
             self.end(mark, undo=True)
             return Effect(refusal(f"{error}. The state has not changed"), [], [])
         finally:
-            self._journal.notes = None
-            self._journal.loans.clear()
-            self._caches.clear(self.object)
+            self.stored.journal.notes = None
+            self.stored.journal.loans.clear()
+            self.stored.caches.clear(self.object)
 
     def _load(self, _name: str, document: Any) -> Effect:
-        self._journal.begin_notes()
-        replace_state(self.object, document, self._shapes)
+        self.stored.journal.begin_notes()
+        replace_state(self.object, document, self.stored.form.shapes)
         return msgspec.structs.replace(self._effect(RETURNED), replaces=True)
 
     def _delete(self, _name: str) -> Effect:
@@ -427,21 +479,105 @@ class ObjectMachine(StoredObject, RunsRounds):
         """Returns the number of pending timers and leases."""
         return len(vars(self.object)[TIMERS])
 
+    # ---- the whole state -----------------------------------------------------------------------------------
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Returns the state as of this call, in parts."""
+        return self._snapshots.snapshot()
+
+    @property
+    def packing_error(self) -> str:
+        """Why the last snapshot does not use the packing that the class declares."""
+        return self._snapshots.packing_error
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replaces the state. Raises MachineFailed if the snapshot is damaged or does not fit the class."""
+        self._snapshots.restore(chunks)
+        self._seen = None
+
+    def clear(self) -> None:
+        """Resets the state, as if the object had never been created."""
+        self.stored.clear()
+        self._seen = None
+
+    def mark_deleted(self, *, in_snapshots: bool = True) -> None:
+        """Resets the state, and keeps leaders from creating the object again before its next command."""
+        self.clear()
+        self.stored.is_deleted, self.stored.has_tombstone = True, in_snapshots
+
+    def size(self) -> tuple[int, int]:
+        """Returns the number of objects, and an estimate of their memory in bytes."""
+        return self.stored.size()
+
+    def digest(self) -> bytes:
+        """Returns a hash of the state, 16 bytes."""
+        return self._snapshots.digest()
+
+    def running_digest(self) -> bytes:
+        """Returns a hash of the changes since the last call."""
+        return self.stored.running_digest()
+
+    # ---- forms ---------------------------------------------------------------------------------------------
+
+    def is_own_form(self, number: int) -> bool:
+        """Whether a hash of a form is that of this class, as any release computes it."""
+        local = self.local
+        return number == local.form.number or any(each.number == number for each in local.earlier_forms())
+
+    def announcements(
+        self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
+    ) -> Sequence[Timeout]:
+        """Returns the notice that the leader puts before commands (see FormedStateMachine)."""
+        return [self.announcement(VERSION, versions[VERSION], others)]
+
+    def announcement(
+        self,
+        timer: int,
+        version: int,
+        others: Callable[[], Mapping[int, Collection[int | None]]],
+        *,
+        is_alone: bool = True,
+    ) -> Timeout:
+        """Returns a NewForm if all members have this class, or else the version. See ``next_notice``."""
+        return next_notice(self.stored, self.name, timer, version, others, is_alone=is_alone)
+
+    def _begin_form(self, data: bytes, slot: int) -> None:
+        """Applies a NewForm notice, and converts the state. Ignores it if another server's notice came first."""
+        if data.startswith(PART) and not (data := join(self.stored.parts, DECODE_PART(data[1:]))):
+            return
+        number, form, first = DECODE_NEW_FORM(data)
+        if number != self.stored.form.number + 1:
+            return
+        stored, old = self.stored, self.stored.form
+        caught_up = self.apply_missed()  # the last chance, because the encoding changes
+        stored.begin_form(form, number, first, slot)
+        stored.quarantine.missed = {name: [] for name in caught_up}
+        if old.exists and stored.form.has_effects:
+            self.changed_form_at = slot
+        if stored.rules.logs_all_initial_values and not old.rules.logs_all_initial_values:
+            # The initial values may differ, so the servers compare their whole states once.
+            stored.journal.checksum = crc32(self.digest(), stored.journal.checksum)
+        stored.journal.loans.clear()
+        stored.caches.end_queries()
+        if stored.rules.may_change_queries(old.rules):
+            self._seen, self._queries_changed = None, number
+        log.info("the servers agree on a class", extra={"class": self.local.name, "number": number})
+
     # ---- time and notices ----------------------------------------------------------------------------------
 
     @property
     def time_ms(self) -> int:
         """The cluster's time, in milliseconds since 1970."""
-        return self._journal.time_ms
+        return self.stored.journal.time_ms
 
     def has_read_time(self) -> bool:
         """Whether a query has read the time since the last call of this method."""
-        has_read, self._journal.has_read_time = self._journal.has_read_time, False
+        has_read, self.stored.journal.has_read_time = self.stored.journal.has_read_time, False
         return has_read
 
     def take_timers(self) -> list[Timer | OneShot]:
         """Returns the timers that were set since the last call."""
-        armed, self._journal.armed = self._journal.armed, []
+        armed, self.stored.journal.armed = self.stored.journal.armed, []
         return [self._timer(number) for number in armed if self.is_armed(number)]
 
     def _timer(self, number: int) -> Timer | OneShot:
@@ -452,7 +588,7 @@ class ObjectMachine(StoredObject, RunsRounds):
             return OneShot(number, number, _in_ms(due))
         if number in owner[LEASES]:
             return Timer(number, owner[LEASES][number], due)
-        return OneShot(number, number, self._journal.time_ms + due, due)
+        return OneShot(number, number, self.stored.journal.time_ms + due, due)
 
     def _owner(self, _timer: int) -> dict[str, Any]:
         """Returns the state of the object that has set a timer."""
@@ -475,19 +611,14 @@ class ObjectMachine(StoredObject, RunsRounds):
         for timeout in timeouts:
             timer, armed = timeout
             if timer == CLOCK:
-                self._journal.time_ms = max(self._journal.time_ms, armed)
+                self.stored.journal.time_ms = max(self.stored.journal.time_ms, armed)
             elif isinstance(timeout, NewForm):
                 self._begin_form(timeout.form, at.slot)
             elif timeout == (VERSION, STRICT):
-                self._begin_strict()
+                self.stored.begin_strict()
             elif timer == VERSION:
-                if self._form is None:
-                    old, is_new = self._rules, not self.exists
-                    self._activate(max(self._log_version, armed, FIRST_VERSION))
-                    self._configure_journal()
-                    if is_new:
-                        self._convert(self._rules.conversions(old, {}, self._journal))
-            elif not self.has_effects and self._is_due(timeout):
+                self.stored.begin_version(armed)
+            elif not self.stored.form.has_effects and self._is_due(timeout):
                 self._fire(timer, at)
 
     def _is_due(self, timeout: Timeout) -> bool:
@@ -497,31 +628,31 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
         """Removes a timer and executes its call. Returns the Outcome."""
-        if self.has_effects and not stopped:
-            self._rules.method_for_timer(self._scheduled(timer).call)  # or the timer stays pending
+        if self.stored.form.has_effects and not stopped:
+            self.stored.rules.method_for_timer(self._scheduled(timer).call)  # or the timer stays pending
         call = self._end_timer(timer)
         if stopped:
             return bytes([Outcome.FAILED])
-        self._check_timers([call])
-        return self._calls.execute(self.object, [call], [(at.slot, at.index, timer)], by_timer=True)[0][:1]
-
-    def _begin_strict(self) -> None:
-        if self.exists and not self._journal.is_strict:  # only an object that exists is in snapshots
-            self._has_strict_notice = True
-            self._configure_journal()
-            self._caches.clear(self.object)
+        self.stored.check_timers([call])
+        return self.stored.calls.execute(self.object, [call], [(at.slot, at.index, timer)], by_timer=True)[0][
+            :1
+        ]
 
     def strict_notices(self, timer: int = VERSION) -> Sequence[BeginStrict]:
         """Returns the notice that begins the strict rules, if an old log still lacks it (see StrictStateMachine)."""
-        return () if self._has_strict_notice or self.has_effects else (BeginStrict(timer, STRICT),)
+        return (
+            ()
+            if self.stored.has_strict_notice or self.stored.form.has_effects
+            else (BeginStrict(timer, STRICT),)
+        )
 
     def _is_early(self, timer: int) -> bool:
         """Whether the cluster's time is before that of a timer, because the entry with the time was lost."""
         due = self._scheduled(timer).due
-        return isinstance(due, datetime) and self._journal.time_ms < _in_ms(due)
+        return isinstance(due, datetime) and self.stored.journal.time_ms < _in_ms(due)
 
     def _end_timer(self, timer: int) -> bytes:
-        journal = self._journal
+        journal = self.stored.journal
         mark = journal.begin_from_log()
         scheduled: Scheduled = vars(self.object)[TIMERS][timer]
         Replicated.cancel(self.object, timer)
@@ -533,10 +664,6 @@ def _attributes_changed_by(effect: Effect) -> set[Any]:
     """Returns the names of the attributes that an effect changes in place or replaces."""
     patches = chain(effect.patches, *(each.patches for each in effect.steps))
     return {name for patch in patches for name in patch.path[:1] or [key for _, key, _ in patch.steps]}
-
-
-def _all_but(name: str, by_name: Mapping[str, object]) -> dict[str, object]:
-    return {each: value for each, value in by_name.items() if each != name}
 
 
 def _without(attributes: Collection[bytes], patches: Iterable[Patch]) -> list[Patch]:

@@ -13,7 +13,6 @@ from typing import Any
 from paxos_rsm.objects.codec.json_places import Unread, json_in
 from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_from_json, stored
 from paxos_rsm.objects.replicated import Replicated
-from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import Journal, Mutation
 from paxos_rsm.objects.state.loans import store_loans
@@ -73,7 +72,7 @@ def replace_state(replicated: Replicated, document: Any, agreed: Collection[str]
     for name, value in retry_on_overflow(stored, definition, values, journal).items():
         shape, current = definition.shapes[name], state[name]
         if name in (TIMERS, LEASES):  # a folder tracks its timers through this container
-            if journal.edition >= Edition.EXACT:
+            if definition.clears_timers_on_load:
                 current.clear()  # a server on which the object is quarantined, or is not, has other timers
             current.update(values[name])
         elif isinstance(value, Events) and value.position < current.position:

@@ -139,7 +139,7 @@ class RunsRounds(ABC):
             machine = self.objects.get(part.object)
             if machine is not None and (machine.has_effects or part.round[0] == OF_FORM):
                 if not part.index:
-                    machine.parts = [part]
+                    machine.parts[:] = [part]
                 elif _follows(part, machine.parts):
                     machine.parts.append(part)
 

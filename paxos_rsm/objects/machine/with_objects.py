@@ -56,7 +56,7 @@ from paxos_rsm.objects.machine.forecast import Forecast
 from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine
 from paxos_rsm.objects.machine.operations import DELETE, OPERATION
 from paxos_rsm.objects.machine.rounds import RunsRounds
-from paxos_rsm.objects.machine.stored_object import LENGTH_BYTES, framed
+from paxos_rsm.objects.machine.snapshots import LENGTH_BYTES, framed
 from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31
@@ -131,7 +131,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
             return machine
         if refused := self._access_refusal(command, caller, at.slot):
             return refused
-        if effect is None or not machine.has_effects:
+        if effect is None or not machine.stored.form.has_effects:
             return machine.apply(call, at)
         return machine.apply_if_fresh(effect, at)
 
@@ -288,7 +288,9 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
             if isinstance(machine, bytes) or (caller and not self._may_call(caller, name, request)):
                 return
             if not machine.exists:
-                machine.is_deleted &= request.endswith(DELETE)  # the notice of this round then creates it
+                machine.stored.is_deleted &= request.endswith(
+                    DELETE
+                )  # the notice of this round then creates it
                 return
             if job := machine.job_of(call):
                 yield job
@@ -421,7 +423,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         parts = {
             name: machine.snapshot() if machine.exists or machine.parts else ()
             for name, machine in self.objects.items()
-            if machine.exists or machine.parts or machine.has_tombstone
+            if machine.exists or machine.parts or machine.stored.has_tombstone
         }
         return _packed(parts) if parts else iter(())
 

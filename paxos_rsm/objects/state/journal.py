@@ -155,6 +155,10 @@ class Journal:
         """Whether a command runs that may still be refused, unlike a constructor or a command of an old log."""
         return self.notes is not None or (self.nested > 0 and not self.is_locked)
 
+    def store_like(self, other: "Journal") -> None:
+        """Lets this scratch journal store values in the edition of an object's journal."""
+        self.edition = other.edition
+
     def record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Records the call that undoes the next change. Raises TypeError outside a command."""
         self.changes.append((undo, arguments))

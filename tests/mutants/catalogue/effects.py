@@ -20,8 +20,8 @@ EFFECTS = (
     WithObjects(
         name="a-counter-as-version",
         at="objects.machine.object_machine:ObjectMachine.compute",
-        old="journal, base = self._journal, self.state_version",
-        new="journal, base = self._journal, self.state_version\nversion = 0, 0, base[2] + 1",
+        old="journal, base = stored.journal, stored.state_version",
+        new="journal, base = stored.journal, stored.state_version\nversion = 0, 0, base[2] + 1",
         rule=EXACT_STATE,
         why="the second effect of a deposed leader fits the state after the first effect of its successor",
     ),
@@ -38,14 +38,14 @@ EFFECTS = (
         at="core.replica.gate:Gate._admit_timeouts",
         old="self._time_ms, self._is_notice_due = max(self._time_ms, timeouts[0].armed), True",
         new="self._passed.append(timeouts_frame(timeouts))",
-        also=(Edit(APPLY, "or time_ms != self._journal.time_ms", ""),),
+        also=(Edit(APPLY, "or time_ms != stored.journal.time_ms", ""),),
         rule=EXACT_STATE,
         why="a call takes effect at an earlier time than one that queries have seen",
     ),
     WithObjects(
         name="the-time-is-no-condition",
         at=APPLY,
-        old="or time_ms != self._journal.time_ms",
+        old="or time_ms != stored.journal.time_ms",
         new="",
         rule=EXACT_STATE,
         why="the effect of a deposed leader applies after its successor has logged a later time",
@@ -53,11 +53,11 @@ EFFECTS = (
     WithObjects(
         name="an-answer-without-changes-is-unconditional",
         at=APPLY,
-        old="if base != self.state_version",
+        old="if base != stored.state_version",
         new="""
-            if not DECODE_EFFECT(effect).patches and base != self.state_version:
+            if not DECODE_EFFECT(effect).patches and base != stored.state_version:
                 return DECODE_EFFECT(effect).answer
-            if base != self.state_version
+            if base != stored.state_version
         """,
         rule="results come only from applied state",
         why="a leader answers with an exception that it has computed from another state",
@@ -83,15 +83,15 @@ EFFECTS = (
     WithObjects(
         name="the-copy-misses-a-second-call",
         at=APPLY,
-        old="if self.uncopied is not None:",
-        new="if self.uncopied is not None and base != version:",
+        old="if stored.uncopied is not None:",
+        new="if stored.uncopied is not None and base != version:",
         rule=EQUAL_COPY,
         why="the calls of a transaction share a version, so only the content shows that one of them is lost",
     ),
     WithObjects(
         name="the-copy-gets-a-failed-transaction",
         at=APPLY,
-        old="self._journal.record(self.uncopied.pop)",
+        old="stored.journal.record(stored.uncopied.pop)",
         new="pass",
         rule=EQUAL_COPY,
         why="the copy applies the first calls of a transaction that the servers have undone",
@@ -99,14 +99,14 @@ EFFECTS = (
     WithObjects(
         name="the-copy-outlives-a-form",
         at="objects.machine.copies:CopyFeed.is_outdated",
-        old="machine.uncopied is None",
+        old="machine.stored.uncopied is None",
         new="False",
         rule=EQUAL_COPY,
         why="a new form changes the state without an effect",
     ),
     WithObjects(
         name="large-initial-values-are-not-logged",
-        at="objects.machine.stored_object:StoredObject._initial_values",
+        at="objects.machine.form_notices:_initial_values",
         old="for name, value in values.items()",
         new="for name, value in values.items() if sum(map(len, rules.shapes[name].parts(value))) < 1_000",
         rule=FROM_THE_LOG,
@@ -175,8 +175,8 @@ EFFECTS = (
     ),
     Mutant(
         name="a-snapshot-ends-the-quarantine",
-        at="objects.machine.stored_object:StoredObject.restore",
-        old="self.quarantined = quarantined",
+        at="objects.machine.snapshots:ObjectSnapshots.restore",
+        old="stored.quarantine.slots = quarantined",
         new="pass",
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,
@@ -184,7 +184,7 @@ EFFECTS = (
     ),
     Mutant(
         name="a-snapshot-drops-missed-effects",
-        at="objects.machine.stored_object:StoredObject._header",
+        at="objects.machine.snapshots:ObjectSnapshots._header",
         old="[*effects]",
         new="[]",
         tests=(QUARANTINE_TESTS,),

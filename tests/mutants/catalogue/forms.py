@@ -18,7 +18,7 @@ FORMS = (
     ),
     Mutant(
         name="new-attributes-before-all-have-them",
-        at="objects.machine.stored_object:StoredObject._activate",
+        at="objects.machine.logged_form:LoggedForm.__init__",
         old="rules.agreed",
         new="rules.shapes",
         rule="snapshots and digests have the active form",
@@ -45,8 +45,8 @@ FORMS = (
     ),
     Mutant(
         name="the-form-is-not-in-snapshots",
-        at="objects.machine.stored_object:StoredObject._header",
-        old="self._form is not None",
+        at="objects.machine.snapshots:ObjectSnapshots._header",
+        old="form.content is not None",
         new="False",
         rule="the active form is in the log and in snapshots",
         why="a server that has restored a snapshot does what its own class says",
@@ -54,8 +54,8 @@ FORMS = (
     ),
     Mutant(
         name="late-forms-count",
-        at="objects.machine.stored_object:StoredObject._begin_form",
-        old="number != self._forms_begun + 1",
+        at="objects.machine.object_machine:ObjectMachine._begin_form",
+        old="number != self.stored.form.number + 1",
         new="False",
         rule="a form counts only if its number follows that of the active one",
         why="a form that an earlier leader has proposed replaces a later one",
@@ -72,7 +72,7 @@ FORMS = (
     ),
     Mutant(
         name="a-form-begins-while-a-member-lacks-it",
-        at="objects.machine.stored_object:StoredObject.announcement",
+        at="objects.machine.form_notices:next_notice",
         old="hashes <= agreeing or (is_first and is_alone)",
         new="True",
         rule="a form begins when all members have it",

@@ -126,7 +126,7 @@ PROCESSES = (
     Mutant(
         name="old-logs-get-the-strict-rules",
         at="objects.machine.stored_object:StoredObject._configure_journal",
-        old="self._has_strict_notice",
+        old="self.has_strict_notice",
         new="True",
         rule=THROUGH_LOG,
         why="the log of an earlier release replays to other results",
@@ -145,7 +145,7 @@ PROCESSES = (
     ),
     Mutant(
         name="the-strict-rules-are-not-in-snapshots",
-        at="objects.machine.stored_object:StoredObject._read",
+        at="objects.machine.snapshots:ObjectSnapshots._read",
         old='"strict" in header',
         new="False",
         rule=THROUGH_LOG,

@@ -58,7 +58,7 @@ class Cluster:
     @property
     def has_form(self):
         machine = self.servers[0].machine
-        return getattr(machine, "objects", {"": machine})[self.place].has_form
+        return getattr(machine, "objects", {"": machine})[self.place].stored.form.content is not None
 
     def notice(self):
         """Returns what a server puts before its commands. At times a member is down."""

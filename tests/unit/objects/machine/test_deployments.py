@@ -13,6 +13,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.executor import Job, Speculation
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.old_rules import OldRules
 from paxos_rsm.objects.replay.text_forms import text_form
 from tests.raised import raised
 
@@ -372,16 +373,16 @@ def test_a_form_waits_while_a_value_of_release_0_3_cannot_be_converted(monkeypat
     ]
     servers = Servers(monkeypatch, RECORDS[0], False)
     servers.machines = [machine := servers.started(**versions[0])]
-    machine._own = text_form(machine._definition)
+    machine.local.form = text_form(machine.local.definition)
     servers.notify()
     servers.call("run", "self.notes.append({'a': 1})")
     servers.deploy(**versions[1])
     assert "Shop.notes" in caplog.text
-    assert servers.machines[0]._rules.is_old
+    assert isinstance(servers.machines[0].stored.rules, OldRules)
 
     servers.call("run", "self.notes[0] = {'a': '1'}")
     servers.deploy(**versions[1])
-    assert not servers.machines[0]._rules.is_old
+    assert not isinstance(servers.machines[0].stored.rules, OldRules)
     assert servers.get("self.notes") == ["[{'a': '1'}]"]
 
 
@@ -416,12 +417,12 @@ def test_a_defaultdict_keeps_its_default_when_its_values_get_a_wider_type(monkey
 def test_a_state_of_release_0_3_is_the_same_after_the_switch(monkeypatch, attribute, statement):
     servers = Servers(monkeypatch, RECORDS[0], False)
     servers.machines = [machine := servers.started(attribute=attribute)]
-    machine._own = text_form(machine._definition)
+    machine.local.form = text_form(machine.local.definition)
     servers.notify()
     servers.call("run", statement)
     expected = servers.get("self.x[0]")
     servers.deploy(attribute=attribute)
-    assert not servers.machines[0]._rules.is_old
+    assert not isinstance(servers.machines[0].stored.rules, OldRules)
     assert servers.get("self.x[0]") == expected
     servers.call("run", statement)
 

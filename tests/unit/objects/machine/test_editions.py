@@ -7,9 +7,9 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.logged_form import FORMED
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.machine.stored_object import FORMED
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import NEWEST, Edition
 from tests.unit.objects.rounds import AT, call, proposal
@@ -70,7 +70,7 @@ def test_a_new_object_begins_in_the_edition_that_all_members_have():
     machine, released = ObjectMachine(Corrected()), own_form(definition_of(Corrected), Edition.FIRST).number
     assert Corrected().answer() == 2
     machine.time_out([machine.announcement(VERSION, 1, lambda: {VERSION: {released}}, is_alone=False)], AT)
-    assert machine.has_form
+    assert machine.stored.form.content is not None
     assert call(machine, "answer") == 1
 
 
@@ -81,7 +81,7 @@ def test_a_release_without_editions_finds_that_the_form_needs_a_newer_release():
 
 def test_an_unknown_edition_stops_the_server_even_if_it_accepts_changes():
     machine = ObjectMachine(Released())
-    machine.accepts_changes = True
+    machine.local.accepts_changes = True
     form = msgspec.structs.replace(own_form(definition_of(Released)).content, edition=NEWEST + 1)
     with pytest.raises(MachineFailed, match="newer paxos_rsm"):
         machine.time_out([NewForm(VERSION, FORMED + 1, msgspec.msgpack.encode((1, form, {})))], AT)

@@ -46,7 +46,7 @@ def stores(name):
     """A healthy store, and one that had lost a row when an effect changed ``count`` and then that row."""
     healthy, damaged = new_store(), new_store()
     lead(healthy, damaged, request(name, "add", "top"), request(name, "add_later", "low"))
-    owner = damaged.objects["shelf"] if name == "shelf" else damaged.objects["shelves/"]._objects["a"]
+    owner = damaged.objects["shelf"] if name == "shelf" else damaged.objects["shelves/"].stored.entries["a"]
     owner.object.rows.content.clear()
     lead(healthy, damaged, request(name, "add", "top"))
     return healthy, damaged

@@ -8,9 +8,9 @@ from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm, Timeout
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.logged_form import FORMED
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.machine.stored_object import FORMED
 from tests.campaigns.class_versions import SAFE, UNION, made
 from tests.unit.objects.rounds import AT, as_released, begun, call, proposal
 
@@ -249,7 +249,7 @@ def test_a_timer_of_a_renamed_command_is_refused_or_logged_as_an_error(caplog):
     [timer] = old.take_timers()
     with pytest.raises(MachineFailed, match=r"Jobs._ring is missing"):
         renamed.restore(old.snapshot())
-    renamed.accepts_changes = True
+    renamed.local.accepts_changes = True
     with caplog.at_level(logging.ERROR):
         renamed.restore(old.snapshot())
         renamed.time_out([Timeout(timer.timer, timer.armed)], AT)

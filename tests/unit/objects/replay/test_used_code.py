@@ -120,4 +120,4 @@ def test_the_recipes_have_no_broad_except_clauses_and_no_caches():
 
     for cls in (Jobs, paxos_rsm.recipes.Counter, paxos_rsm.recipes.Semaphore, paxos_rsm.recipes.Schedule):
         assert not used_code(definition_of(cls)).catching
-        assert not lenient(cls)._caches.exist
+        assert not lenient(cls).stored.caches.exist

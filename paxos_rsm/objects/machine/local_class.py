@@ -1,0 +1,71 @@
+"""Decides whether the class that this server has loaded may run a logged form, and by which rules."""
+
+import logging
+from collections.abc import Callable, Collection
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.base import NO_VERSION
+from paxos_rsm.objects.definition import Definition
+from paxos_rsm.objects.machine.forms import ClassForm, Form, class_form
+from paxos_rsm.objects.machine.logged_form import LoggedForm
+from paxos_rsm.objects.machine.rules import MANUAL, ObjectRules
+
+log = logging.getLogger(__name__)
+
+
+class LocalClass:
+    """This server's class, and what its earlier runs permit (``server/bootstrap/machine_code.py``). Not replicated."""
+
+    def __init__(self, definition: Definition) -> None:
+        self.definition = definition
+        self.name = definition.name
+        self.form = class_form(definition)
+        """The form that this server proposes."""
+        self.accepts_changes = False
+        """Whether changed commands may replay a log of an earlier release."""
+        self.may_drop_data = False
+        """Whether stored attributes and fields that the class lacks are dropped with a warning, as in development."""
+        self.changed: Callable[[], str] = str
+        """Returns why this class cannot continue a state of which the log does not say the form. Empty: it can."""
+        self.withheld: Collection[str] = ()
+        """New commands of this class. They are refused while the log does not say the form: others may lack them."""
+
+    def earlier_forms(self) -> list[ClassForm]:
+        """Returns the forms that earlier releases compute for this class, oldest first."""
+        from paxos_rsm.objects.replay.old_rules import earlier_forms
+
+        return earlier_forms(self.definition)
+
+    def rules_for(self, version: int, form: Form | None) -> ObjectRules:
+        """Chooses the rules for a form, or in the oldest logs for a version. Raises MachineFailed."""
+        if ObjectRules.apply_to(form, self.name) if form else version == NO_VERSION:
+            return ObjectRules(self.definition, form)
+        if form is None and version > self.definition.version:
+            raise MachineFailed(
+                f"the cluster uses version {version} of {self.name}, and this server has version "
+                f"{self.definition.version}; install the newer code on it"
+            )
+        if form is None and version != NO_VERSION and (changed := self.changed()):
+            raise MachineFailed(changed)
+        from paxos_rsm.objects.replay.old_rules import OldRules
+
+        return OldRules(self.definition, form, version, self.withheld, self.accepts_changes)
+
+    def accept(self, version: int, form: Form | None, number: int) -> LoggedForm:
+        """Accepts a form or version from the log. Raises MachineFailed if this class does not fit."""
+        rules = self.rules_for(version, form)
+        self.check_lacking(rules.lacking)
+        logged = LoggedForm(rules, version, number, is_current=form == self.form.content)
+        self.accepts_changes &= not logged.is_current
+        return logged
+
+    def check_lacking(self, names: Collection[str]) -> None:
+        """Raises MachineFailed unless the class may drop these stored names, which it lacks."""
+        if lost := sorted(set(names) - self.definition.retired):
+            problem = f"the stored {self.name} has {', '.join(lost)}, which this class lacks"
+            if not self.may_drop_data:
+                raise MachineFailed(
+                    f"{problem}. To drop the data, declare Retired({', '.join(map(repr, lost))}) in the class. To "
+                    f"rename it, start the earlier class, dump the object, and load it again {MANUAL}"
+                )
+            log.warning("%s. The data is dropped", problem)

@@ -1,0 +1,45 @@
+"""Keeps track of the objects whose state did not fit a logged effect."""
+
+from collections.abc import Mapping
+
+from paxos_rsm.objects.state.containers import ENCODE
+from paxos_rsm.objects.state.effects import Patch
+from paxos_rsm.objects.state.journal import Journal
+
+
+class Quarantine:
+    """The quarantined objects, by their names in a folder. A single object has the empty name.
+
+    A quarantined object follows the logged versions and answers, but keeps its last whole state. Changes go through the
+    journal, because the transaction of an effect may still fail.
+    """
+
+    def __init__(self) -> None:
+        self.slots: dict[str, int] = {}
+        """For each object, the slot of the first effect that did not fit."""
+        self.missed: dict[str, list[list[Patch]]] = {}
+        """The patches of each effect that an object lacks, in the encoding of the logged form.
+
+        The cause may be a bug in the class, and then they fit again after a fix. So snapshots keep them.
+        """
+
+    def add(self, name: str, slot: int, journal: Journal) -> None:
+        journal.assign(self, "slots", {name: slot} | self.slots)
+        journal.assign(self, "missed", {name: []} | self.missed)
+
+    def release(self, name: str, journal: Journal) -> None:
+        journal.assign(self, "slots", _all_but(name, self.slots))
+        journal.assign(self, "missed", _all_but(name, self.missed))
+
+    def keep_missed(self, name: str, patches: list[Patch], journal: Journal) -> None:
+        """Keeps the patches of an effect, unless the object has lost earlier ones."""
+        if patches and name in self.missed:
+            journal.record(self.missed[name].pop)
+            self.missed[name].append(patches)
+
+    def for_digest(self) -> bytes:
+        return ENCODE(self.slots) if self.slots else b""
+
+
+def _all_but(name: str, by_name: Mapping[str, object]) -> dict[str, object]:
+    return {each: value for each, value in by_name.items() if each != name}
