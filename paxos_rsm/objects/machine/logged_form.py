@@ -3,9 +3,6 @@
 from paxos_rsm.machines.base import NO_VERSION, NewForm
 from paxos_rsm.objects.machine.rules import ObjectRules
 
-FORMED = 1 << 31
-"""Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
-
 
 class LoggedForm:
     """The period from one form to the next. The oldest logs have only versions, and a new object has neither."""

@@ -16,10 +16,9 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.json_state import TIMERS
 from paxos_rsm.objects.machine.forms import Form
-from paxos_rsm.objects.machine.logged_form import FORMED
 from paxos_rsm.objects.machine.rounds import EffectPart
 from paxos_rsm.objects.machine.rules import MANUAL
-from paxos_rsm.objects.machine.stored_object import StoredObject
+from paxos_rsm.objects.machine.stored_object import FORMED, StoredObject
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.constants import with_constants

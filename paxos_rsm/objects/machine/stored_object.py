@@ -26,6 +26,9 @@ from paxos_rsm.objects.state.shapes import with_variant
 from paxos_rsm.objects.state.sizes import estimated_bytes
 from paxos_rsm.objects.state.stack import retry_on_overflow
 
+FORMED = 1 << 31
+"""Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
+
 
 class StoredObject:
     """The values of an object, with their journal. The state has only the attributes and fields of the logged form.

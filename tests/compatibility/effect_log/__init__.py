@@ -5,5 +5,5 @@
 ``healthy.tar.xz``    objects with many types of values, partly in a snapshot and partly in the log
 ``poisoned.tar.xz``   a log with an effect that does not fit its queue, and stops every server of the release
 
-``tests/integration/test_older_effects.py`` opens the data.
+``tests/integration/old_engines/test_older_effects.py`` opens the data.
 """

@@ -3,7 +3,7 @@
 from tests.mutants.mutant import Mutant
 
 LOG_TESTS = "tests/unit/objects/machine/test_forms_in_log.py"
-OLD_LOG_TESTS = "tests/unit/objects/replay/test_old_forms_in_log.py"
+OLD_LOG_TESTS = "tests/unit/objects/old_engines/test_old_forms_in_log.py"
 ANY_UPGRADE = "tests/unit/objects/machine/test_any_upgrade.py::test_servers_agree_through_random_deployments"
 
 FORMS = (

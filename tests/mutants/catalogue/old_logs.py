@@ -7,7 +7,7 @@ from tests.mutants.mutant import Mutant
 Removed = partial(
     Mutant,
     rule="the log of an earlier release replays to the same state and results",
-    tests=("tests/integration/test_older_objects.py",),
+    tests=("tests/integration/old_engines/test_older_objects.py",),
 )
 
 OLD_LOGS = (

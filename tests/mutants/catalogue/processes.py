@@ -2,9 +2,11 @@
 
 from tests.mutants.mutant import Mutant
 
-STACK = "tests/unit/objects/state/test_stack.py"
+STACK = "tests/unit/objects/old_engines/test_stack.py"
 NESTING = "tests/unit/objects/state/test_nesting.py"
-ACCIDENTS = "tests/unit/objects/replay/test_nondeterministic_exceptions.py"
+OLD_NESTING = "tests/unit/objects/old_engines/test_nesting.py"
+OLD_CACHES = "tests/unit/objects/old_engines/test_caches.py"
+ACCIDENTS = "tests/unit/objects/old_engines/test_nondeterministic_exceptions.py"
 CACHES = "tests/unit/objects/machine/test_caches.py"
 VALUE_CACHES = "tests/unit/objects/state/test_value_caches.py"
 NOTICES = "tests/unit/core/replica/test_notices.py"
@@ -65,7 +67,7 @@ PROCESSES = (
         new="pass",
         rule=ANY_PLACE,
         why="a command that failed succeeds when its log is replayed",
-        tests=(f"{NESTING}::test_a_command_cannot_store_or_return_more_than_the_limit",),
+        tests=(f"{OLD_NESTING}::test_a_command_cannot_store_or_return_more_than_the_limit",),
     ),
     Mutant(
         name="a-snapshot-needs-a-long-stack",
@@ -131,7 +133,7 @@ PROCESSES = (
         rule=THROUGH_LOG,
         why="the log of an earlier release replays to other results",
         tests=(
-            f"{CACHES}::test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_strict_rules_begin",
+            f"{OLD_CACHES}::test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_strict_rules_begin",
         ),
     ),
     Mutant(

@@ -5,10 +5,8 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from paxos_rsm.errors import CommandFailed, UnreadableResult
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.unit.objects.machine.test_editions import of_first_edition
 from tests.unit.objects.places import call, restored
 
 LOCAL = datetime(2027, 6, 1, tzinfo=timezone(timedelta(hours=2)))
@@ -69,12 +67,3 @@ def test_a_value_gets_its_declared_type(name, expected):
     machine = ObjectMachine(Scores())
     assert repr(call(machine, name)) == repr(expected)
     assert list(restored(machine).snapshot()) == list(machine.snapshot())
-
-
-def test_the_first_edition_converts_nothing():
-    machine = of_first_edition(Scores)
-    for name in CONVERTED:
-        with pytest.raises(CommandFailed):
-            call(machine, name)
-    with pytest.raises(UnreadableResult):
-        call(machine, "count")

@@ -12,8 +12,7 @@ from paxos_rsm.errors import CommandFailed, InvalidArgument
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.codec.node import FOR_CALL, WrongValue
 from paxos_rsm.objects.codec.reader import TypeReader
-from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.unit.objects.rounds import as_released, begun, call, with_effects
+from tests.unit.objects.rounds import call, with_effects
 
 ID = UUID(int=1)
 Status = Enum("Status", {"NEW": 1, "PAID": 2, "SETTLED": 2})
@@ -125,24 +124,6 @@ def test_the_list_of_a_record_in_an_argument_grows_in_place_and_returns_as_a_pla
 
 def test_a_query_converts_keys_and_still_adds_to_a_copy():
     assert call(with_effects(Books), "preview", ID) == [1]
-
-
-class Ledger(Replicated):
-    totals: dict[str, int]
-    groups: dict[str, int]
-
-    @command
-    def book(self, account: UUID) -> None:
-        self.totals[account] = self.totals.get(account, 0) + 5
-        self.groups = mine = defaultdict(int)
-        mine["lost"] += 1
-
-
-def test_a_log_without_effects_replays_as_it_was_written():
-    [machine] = begun(as_released(ObjectMachine(Ledger())))
-    for _ in range(2):
-        call(machine, "book", ID)
-    assert (machine.object.totals, machine.object.groups) == ({str(ID): 5}, {})
 
 
 def test_a_constructor_gives_the_initial_values_on_which_old_logs_build():

@@ -4,7 +4,6 @@ import asyncio
 import re
 from dataclasses import dataclass
 
-import msgspec
 import pytest
 
 from paxos_rsm import CommandFailed, InvalidArgument, LeaseLost
@@ -13,7 +12,6 @@ from paxos_rsm.objects import Leased, Replicated, Seconds, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.methods import RETURNED
 from paxos_rsm.testing import InProcessCluster, simulate
 from tests.stage import until
 
@@ -185,17 +183,6 @@ def test_the_keyword_value_goes_to_an_expiry_command_with_that_parameter():
     assert lease == Leased(id=1, seconds=5, value=None)
     assert call(garage, END, lease.id)
     assert garage.object.value == 3
-
-
-def test_a_lease_without_a_value_is_encoded_as_by_releases_that_had_no_values():
-    """Servers compare hashes of their answers, also during a rolling upgrade."""
-    desks = ObjectMachine(Desks())
-    sit_down = definition_of(Desks).methods["sit_down"].old
-
-    answer = desks.apply(sit_down.call(("anna", 5), {}), AT)
-
-    assert msgspec.msgpack.decode(answer.removeprefix(RETURNED)) == {"id": 1, "seconds": 5}
-    assert sit_down.result(answer).value is None
 
 
 def test_the_log_names_the_line_at_which_an_expiry_command_failed(caplog):

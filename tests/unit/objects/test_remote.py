@@ -8,13 +8,10 @@ import pytest
 from examples.inventory import Inventory, OutOfStock
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
-from paxos_rsm.objects import AsyncStub, Replicated, command, query
+from paxos_rsm.objects import AsyncStub, Replicated, query
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.methods import MARK
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.testing import InProcessCluster
-from tests.unit.objects.places import lenient
-from tests.unit.objects.rounds import AT, execute, proposal
 
 
 class AsyncInventory(Inventory, AsyncStub): ...
@@ -88,31 +85,3 @@ async def test_wait_for_passes_on_a_timeout_error_that_the_query_raises():
 
     with pytest.raises(TimeoutError, match="it was too late"):
         await AsyncObject(SimpleNamespace(query=ask), Oracle).wait_for(Oracle.answer)
-
-
-class Diary(Replicated):
-    lines: list[int]
-
-    @command
-    def write(self, line: int) -> None:
-        self.lines.append(line)
-
-
-@pytest.mark.parametrize("upgrade_at", range(8, 16))
-async def test_concurrent_commands_stay_in_order_while_old_servers_are_upgraded(upgrade_at):
-    machine, requests, loop = lenient(Diary), [], asyncio.get_running_loop()
-
-    class Upgraded:
-        def submit(self, request, timeout_s):
-            if len(requests) == upgrade_at:
-                machine.time_out([proposal(machine, machine)], AT)
-            requests.append(request)
-            answer = loop.create_future()
-            loop.call_soon(answer.set_result, *execute(machine, [request]))
-            return answer
-
-    diary = AsyncObject(Upgraded(), Diary)
-    for first in range(0, 16, 4):
-        await asyncio.gather(*map(diary.write, range(first, first + 4)))
-    assert machine.object.lines == list(range(16))
-    assert MARK in requests[-1]

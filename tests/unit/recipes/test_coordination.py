@@ -9,7 +9,7 @@ from paxos_rsm import InvalidArgument, LeaseLost
 from paxos_rsm.recipes import Barrier, RateLimiter, Schedule, Semaphore
 from paxos_rsm.recipes.coordination import SWEPT_AT_ONCE
 from paxos_rsm.testing import InProcessCluster, simulate
-from tests.unit.objects.machine.test_editions import of_first_edition
+from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.recipes.machines import RecipeRunner
 
 
@@ -73,17 +73,6 @@ def test_only_the_first_claim_of_an_interval_succeeds():
     assert schedule.claim("report", 3600)
 
 
-def test_a_duplicate_name_cannot_take_over_a_permit_after_the_upgrade():
-    printers = RecipeRunner(Printers, of_first_edition)
-    printers.queue("anna")
-    place = printers.queue("anna")  # the first edition allows the duplicate
-    printers.upgrade()
-    with pytest.raises(InvalidArgument, match="in use"):
-        printers.queue("anna")
-    assert not printers.acquire("anna", 10)
-    assert printers.machine.is_armed(place.id)
-
-
 def test_a_barrier_does_not_count_a_party_whose_lease_has_expired():
     barrier = RecipeRunner(Barrier)
     assert barrier.attend("anna").value == 1  # the number of the round
@@ -141,18 +130,6 @@ def test_a_job_runs_once_in_each_interval_after_a_change(before, after):
         runs += [now // after] * schedule.claim("report", after)
         schedule.pass_time(after // 2)
     assert runs == list(range(1000 // after + 1, now // after + 1))
-
-
-def test_an_upgraded_schedule_keeps_old_claims_and_forgets_expired_jobs():
-    schedule = RecipeRunner(Schedule, of_first_edition)
-    assert [schedule.claim("stuck", 1), schedule.claim("same", 60)] == [True, True]
-    schedule.pass_time(30)
-    schedule.claim("same", 60)
-    assert not schedule.claim("stuck", 10)  # the first edition blocks a job whose interval grew
-    schedule.upgrade()
-    assert [schedule.claim(job, s) for job, s in [("stuck", 10), ("stuck", 10), ("same", 60)]] == [1, 0, 0]
-    schedule.pass_time(130)
-    assert not schedule.machine.object.done
 
 
 @pytest.mark.parametrize("seconds", [math.nan, math.inf, -1, 1e10])

@@ -4,7 +4,6 @@ import pytest
 
 from paxos_rsm.recipes import Queue
 from paxos_rsm.testing import simulate
-from tests.unit.objects.machine.test_editions import of_first_edition
 from tests.unit.recipes.machines import RecipeRunner
 
 
@@ -101,19 +100,6 @@ def test_a_dead_item_can_be_dropped():
     jobs.put("poison")
     jobs.fail(jobs.take(1).id, 1)
     assert (jobs.drop_dead(1), jobs.dead_items()) == (True, [])
-
-
-@pytest.mark.parametrize(("is_upgraded", "order"), [(False, "bac"), (True, "abc")])
-def test_items_come_back_in_their_order_once_all_servers_are_upgraded(is_upgraded, order):
-    jobs = RecipeRunner(Jobs, of_first_edition)
-    for item in "abc":
-        jobs.put(item)
-    jobs.take(1)
-    jobs.take(1)
-    if is_upgraded:
-        jobs.upgrade()
-    jobs.pass_time(1)
-    assert "".join(jobs.take(1).item for _ in order) == order
 
 
 @pytest.mark.parametrize(

@@ -106,17 +106,6 @@ def test_a_command_ignores_a_cache_that_the_application_filled(new_machine, way)
     assert call(machine, "draw", way) == "Bob"
 
 
-@WAYS
-def test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_strict_rules_begin(way):
-    machine = lenient(Raffle)
-    call(machine, "draw", way)  # caches "nobody"
-    call(machine, "enter", "Ann")
-    assert call(machine, "favourite", way) == "Ann"
-    assert call(machine, "draw", way) == "nobody"  # stale, as in the earlier release
-    machine.time_out(machine.strict_notices(), AT)
-    assert call(machine, "draw", way) == "Ann"
-
-
 def test_objects_in_a_folder_do_not_keep_cached_values():
     """A request has the object's name, the method and the msgpack arguments. An answer has a 0 and the result."""
     folder = with_effects(Raffle, ObjectFolder)

@@ -13,8 +13,6 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.executor import Job, Speculation
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.old_rules import OldRules
-from paxos_rsm.objects.replay.text_forms import text_form
 from tests.raised import raised
 
 SHOP = """
@@ -365,27 +363,6 @@ def test_a_timer_stays_pending_while_the_class_cannot_take_its_arguments(monkeyp
     assert [servers.time_out(timer) for timer in (2, 3)] == [True, True]
 
 
-def test_a_form_waits_while_a_value_of_release_0_3_cannot_be_converted(monkeypatch, caplog):
-    """That release did not notice a changed TypedDict."""
-    versions = [
-        {"record": f"class Note(TypedDict):\n    a: {each}\n{RECORDS[0]}", "attribute": "notes: list[Note]"}
-        for each in ("int", "str")
-    ]
-    servers = Servers(monkeypatch, RECORDS[0], False)
-    servers.machines = [machine := servers.started(**versions[0])]
-    machine.local.form = text_form(machine.local.definition)
-    servers.notify()
-    servers.call("run", "self.notes.append({'a': 1})")
-    servers.deploy(**versions[1])
-    assert "Shop.notes" in caplog.text
-    assert isinstance(servers.machines[0].stored.rules, OldRules)
-
-    servers.call("run", "self.notes[0] = {'a': '1'}")
-    servers.deploy(**versions[1])
-    assert not isinstance(servers.machines[0].stored.rules, OldRules)
-    assert servers.get("self.notes") == ["[{'a': '1'}]"]
-
-
 def test_a_frozen_record_can_get_a_mutable_field_while_it_loses_another(monkeypatch):
     servers = Servers(monkeypatch, RECORDS[1], False)
     servers.deploy(field="colour: str = ''")
@@ -404,27 +381,6 @@ def test_a_defaultdict_keeps_its_default_when_its_values_get_a_wider_type(monkey
     expected = servers.get("self.sums['a']")
     servers.deploy(attribute=f"sums: defaultdict[str, {after}]")
     assert servers.get("self.sums['a']") == expected
-
-
-@pytest.mark.parametrize(
-    ("attribute", "statement"),
-    [
-        ("x: Final[list[dict]] = []", "rows = self.x = []; rows.append({'a': 1})"),
-        ("x: list[pydantic.RootModel[int]]", "self.x = [pydantic.RootModel[int](1)]"),
-        ("x: dict[int, dict[int, int] | None] = defaultdict(dict)", "self.x = defaultdict(lambda: {1: 2})"),
-    ],
-)
-def test_a_state_of_release_0_3_is_the_same_after_the_switch(monkeypatch, attribute, statement):
-    servers = Servers(monkeypatch, RECORDS[0], False)
-    servers.machines = [machine := servers.started(attribute=attribute)]
-    machine.local.form = text_form(machine.local.definition)
-    servers.notify()
-    servers.call("run", statement)
-    expected = servers.get("self.x[0]")
-    servers.deploy(attribute=attribute)
-    assert not isinstance(servers.machines[0].stored.rules, OldRules)
-    assert servers.get("self.x[0]") == expected
-    servers.call("run", statement)
 
 
 def test_a_renamed_enum_member_works_during_its_deployment(monkeypatch):

@@ -7,9 +7,8 @@ from dataclasses import dataclass, replace
 
 import attrs
 import msgspec
-import pytest
 
-from paxos_rsm.errors import InvalidArgument, MachineFailed
+from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.machines.base import Position
 from paxos_rsm.objects import Events, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
@@ -18,7 +17,6 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
 from tests.forms import long_only
 from tests.raised import raised
-from tests.unit.objects.places import lenient
 
 
 @dataclass(frozen=True)
@@ -117,24 +115,6 @@ def test_a_call_with_extremely_nested_lists_is_refused():
 @long_only
 def test_such_classes_can_be_simulated():
     simulate(Jobs, seeds=1, events=300, hash_seeds=(0, 1))
-
-
-@attrs.define
-class Loose:
-    number: int
-
-
-@dataclass(frozen=True)
-class Holder:
-    loose: Loose | Worker
-
-
-@pytest.mark.parametrize("annotation", [Loose, Loose | Worker, Holder])
-def test_an_old_log_cannot_have_mutable_records(annotation):
-    cls = type(
-        "Shop", (Replicated,), {"__annotations__": {"x": dict[str, annotation]}, "__module__": __name__}
-    )
-    assert "mutable records" in raised(MachineFailed, lenient, cls)
 
 
 def test_types_that_msgspec_knows_have_its_encoding():

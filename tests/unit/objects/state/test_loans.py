@@ -1,21 +1,16 @@
 """Mutable records in the state behave as in plain Python, or the command fails and changes nothing."""
 
 from collections import defaultdict, deque
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, make_dataclass
-from datetime import date, datetime, timedelta, timezone
-from decimal import Decimal
-from enum import Enum
 from functools import cached_property
 from itertools import count
 from random import Random
-from typing import Any, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Any, Generic, NotRequired, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
-import msgspec
 import pydantic
 import pytest
 
@@ -25,7 +20,6 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.operations import DUMP, load_calls
-from paxos_rsm.objects.replay.old_shapes import old_shape
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.stack import retry_on_overflow
 from tests.raised import raised
@@ -340,32 +334,9 @@ def stored(annotation, value, read_as=None):
     return later.read(shape.parts(shape.store(value, Journal())), Journal()).lend()
 
 
-class Colour(Enum):
-    RED = "red"
-
-
 @dataclass(slots=True)
 class Box(Generic[T]):
     content: T
-
-
-class Pair(NamedTuple):
-    account: Account
-    count: int
-
-
-class Message(msgspec.Struct):
-    words: list[str]
-
-
-class Stamped(Message):
-    def __post_init__(self):
-        self.words.append("stamp")
-
-
-class Order(pydantic.BaseModel, use_enum_values=True):
-    colour: Colour
-    id: UUID = pydantic.Field(default_factory=uuid4)
 
 
 class Secretive(pydantic.BaseModel):
@@ -385,37 +356,6 @@ class Empty:
 @dataclass
 class Link:
     next: "Link | None" = None
-
-
-@pytest.mark.parametrize(
-    ("annotation", "value"),
-    [
-        (Box[Account], Box(Account(1))),
-        (Box[datetime], Box(datetime(2027, 1, 1, tzinfo=timezone(timedelta(hours=2))))),
-        (Box[dict[tuple[int, str], bytes]], Box({(2, "b"): b"\xff", (1, "a"): b""})),
-        (Box[frozenset[Colour] | float], Box(frozenset(Colour))),
-        (Account | Savings, Savings(1)),
-        (tuple[Pair, Message], (Pair(Account(), 1), Message(["a"]))),
-        (Stamped, Stamped([])),
-        (
-            Box[Any],
-            Box({"b": [1, 2.0, None, True], (1, "a"): {b"x"}, "at": (date.max, datetime.max, uuid4())}),
-        ),
-        (Box[list], Box(["a", Decimal(1), {}])),
-        (Any, "text"),
-        (Box[Sequence[Account] | None], Box((Account(),))),
-        (Box[Mapping[str, Sequence[int]]], Box({"b": [1], "a": ()})),
-        (Post | None, {"title": "a", "replies": [{"title": "b"}]}),
-        (list[int] | None, [1]),
-        (Order, Order(colour=Colour.RED)),
-    ],
-)
-def test_a_value_of_release_0_3_is_the_same_after_the_upgrade(annotation, value):
-    old = old_shape(annotation, "x")
-    cell = old.read(old.parts(old.store(value, Journal())), Journal())
-    assert (
-        repr(cell.lend()) == repr(shape_of(annotation, "x").adopt(cell, old, Journal()).lend()) == repr(value)
-    )
 
 
 def test_a_value_that_would_come_back_different_is_refused():

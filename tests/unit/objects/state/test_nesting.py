@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass
-from enum import Enum
 from typing import Any
 
 import pytest
@@ -14,21 +13,9 @@ from paxos_rsm.objects import Events, Packing, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.objects.replay.encodings import has_any_depth
 from paxos_rsm.objects.state.nesting import NESTING_MAX, is_too_deep
 from paxos_rsm.objects.state.stack import LARGE_STACK, retry_on_overflow
-from tests.unit.objects.places import (
-    AT,
-    call,
-    everywhere,
-    lenient,
-    nested,
-    recursion_limit,
-    restored,
-    strict,
-    with_frames_left,
-)
+from tests.unit.objects.places import AT, call, everywhere, nested, restored, strict, with_frames_left
 from tests.unit.objects.rounds import execute, with_effects
 
 
@@ -45,10 +32,6 @@ class Leaf:
 @dataclass(frozen=True)
 class Branch:
     on: Branch | Leaf
-
-
-class Colour(Enum):
-    RED = "red"
 
 
 class Deep(Exception): ...
@@ -112,26 +95,9 @@ class Forum(Replicated):
         return self.last
 
 
-def outcome(request):
-    """Returns the outcome of a request to a new Forum, and asserts that it is the same for any free stack."""
-
-    def run():
-        machine = strict(Forum)
-        return machine.apply(request, AT), machine.digest(), machine.running_digest()
-
-    return Outcome(everywhere(run)[0][0])
-
-
 def encoded_argument(value):
     """Returns the msgpack argument list ``[value]``."""
     return b"\x91\xce" + value.to_bytes(4, "big")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", [b"post", b"give", b"take_later"])
-def test_a_command_cannot_store_or_return_more_than_the_limit(name):
-    assert outcome(name + b"\0" + encoded_argument(NESTING_MAX)) is Outcome.RETURNED
-    assert outcome(name + b"\0" + encoded_argument(NESTING_MAX + 1)) is Outcome.FAILED
 
 
 @pytest.mark.slow
@@ -154,47 +120,12 @@ def test_a_new_cluster_refuses_a_deeper_argument():
 
 
 @pytest.mark.slow
-def test_a_deeper_argument_is_refused():
-    assert outcome(b"take\0\x91" + nested(NESTING_MAX)) is Outcome.RETURNED
-    for levels in (NESTING_MAX + 1, 20_000, 300_000):
-        assert outcome(b"take\0\x91" + nested(levels)) is Outcome.REFUSED
-
-
-@pytest.mark.slow
-def test_a_deep_exception_does_not_stop_the_servers():
-    """A declared exception reaches the caller if its argument fits the limit. Otherwise the command fails."""
-    assert outcome(b"throw\0" + encoded_argument(NESTING_MAX - 2)) is Outcome.RAISED
-    assert outcome(b"throw\0" + encoded_argument(NESTING_MAX)) is Outcome.FAILED
-
-
-def test_the_log_names_the_attribute_and_the_nesting_limit(caplog):
-    with pytest.raises(CommandFailed):
-        call(strict(Forum), "post", NESTING_MAX + 1)
-    assert "Forum.last: a value may be nested 1000 levels deep at most" in caplog.text
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("machine_of", [strict, with_effects])
 def test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack(machine_of):
     machine = machine_of(Forum)
     call(machine, "fill", NESTING_MAX)
     assert everywhere(lambda: restored(machine).digest()) == machine.digest()
     assert retry_on_overflow(with_frames_left(80, lambda: call(machine, "read")).__eq__, replies(NESTING_MAX))
-
-
-@pytest.mark.slow
-def test_the_deepest_value_is_removed_and_put_back_with_a_short_stack():
-    machine = strict(Forum)
-    call(machine, "fill", NESTING_MAX)
-
-    def unliked(undo):
-        other = restored(machine)
-        mark = other.begin()
-        call(other, "unlike")
-        other.end(mark, undo=undo)
-        return len(other.object.liked)
-
-    assert [with_frames_left(80, lambda: unliked(undo)) for undo in (True, False)] == [1, 0]  # noqa: B023
 
 
 @pytest.mark.slow
@@ -263,22 +194,6 @@ def test_the_deepest_computed_attribute_is_restored_with_a_short_stack(machine_o
     assert not machine.packing_error
 
 
-def test_a_deeper_value_of_an_earlier_release_stays_readable_but_cannot_be_stored_again():
-    machine = lenient(Forum)
-    with recursion_limit(5_000):
-        call(machine, "post", 1_200)
-    machine.time_out(machine.strict_notices(), AT)
-    assert everywhere(lambda: restored(machine).digest()) == machine.digest()
-    assert retry_on_overflow(call(machine, "read").__eq__, replies(1_200))
-    with pytest.raises(CommandFailed):
-        call(restored(machine), "post", 1_200)
-
-
 def test_a_wide_value_is_not_deep():
     assert not is_too_deep(b"\xdc\x10\x00" + nested(3) * 4096)  # a list of 4,096 shallow lists
     assert not is_too_deep(b"\xc5\x10\x00" + b"\x91" * 4096)  # binary data that looks like nested lists
-
-
-def test_only_types_without_a_bound_are_checked():
-    assert all(map(has_any_depth, [Any, list, Reply, list[Branch], dict[str, Any]]))
-    assert not any(map(has_any_depth, [bytes, list[Leaf], dict[str, tuple[Colour, Colour]]]))

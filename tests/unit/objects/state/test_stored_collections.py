@@ -6,7 +6,6 @@ from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import SimulationFailed, simulate
-from tests.unit.objects.places import lenient
 from tests.unit.objects.rounds import begun, execute, understood
 
 REASON = "Rows.rows: a list was changed after it was stored"
@@ -72,14 +71,6 @@ def test_a_command_that_changes_a_list_after_storing_it_fails(caplog):
     assert machine.object.rows == {"a": [1, 5]}
     [message] = caplog.messages
     assert f"its changes were undone. {REASON}" in message
-
-
-def test_in_an_old_log_a_lost_change_is_only_logged(caplog):
-    machine = lenient(Rows)
-    run_three_commands(machine)
-    assert machine.object.rows == {"a": [1, 5], "b": []}
-    [message] = caplog.messages
-    assert message.startswith(REASON)
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ import pytest
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from tests.unit.objects.places import AT, call, lenient, restored, strict
+from tests.unit.objects.rounds import with_effects
 
 
 def _words(self):
@@ -34,7 +35,8 @@ class OpenNote:
 
 
 @pytest.mark.parametrize("kind", [Note, SlottedNote, OpenNote])
-def test_the_caches_of_values_in_the_state_last_for_one_call(kind):
+@pytest.mark.parametrize("machine_of", [with_effects, strict])
+def test_the_caches_of_values_in_the_state_last_for_one_call(kind, machine_of):
     """Each call pops from the cached list of words. A cache that survived would return "one" next."""
 
     class Board(Replicated):
@@ -52,7 +54,7 @@ def test_the_caches_of_values_in_the_state_last_for_one_call(kind):
         def peek(self) -> str:
             return self.notes["top"][0].words.pop()
 
-    for machine in (lenient(Board), strict(Board)):
+    for machine in (lenient(Board), machine_of(Board)):
         call(machine, "pin", kind("one two"))
         digest = machine.digest()
         assert [call(machine, name) for name in ("peek", "peek", "take")] == ["two"] * 3
@@ -77,8 +79,9 @@ class Wall(Replicated):
         self.notes.append(CheckedNote("one"))
 
 
-def test_a_cache_filled_by_a_post_init_hook_does_not_change_the_restored_digest():
-    machine, folder = strict(Wall), ObjectFolder(Wall())
+@pytest.mark.parametrize("machine_of", [with_effects, strict])
+def test_a_cache_filled_by_a_post_init_hook_does_not_change_the_restored_digest(machine_of):
+    machine, folder = machine_of(Wall), ObjectFolder(Wall())
     call(machine, "pin")
     folder.apply(b"a\0pin\0\x90", AT)
     assert restored(machine).digest() == machine.digest()

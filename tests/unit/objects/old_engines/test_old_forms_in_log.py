@@ -8,9 +8,9 @@ from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm, Timeout
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.machine.logged_form import FORMED
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.stored_object import FORMED
 from tests.campaigns.class_versions import SAFE, UNION, made
 from tests.unit.objects.rounds import AT, as_released, begun, call, proposal
 
