@@ -26,7 +26,7 @@ from paxos_rsm.objects.state.locations import Locator, node_in
 from paxos_rsm.objects.state.moves import note_copy
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
 from paxos_rsm.objects.state.portable import SCALARS
-from paxos_rsm.objects.state.safe_messages import safe_to_log
+from paxos_rsm.objects.state.safe_messages import safe_message, safe_to_log
 
 UNWRITTEN = msgspec.Raw(ENCODE(None))
 """The content of a new cell until the end of its command."""
@@ -95,7 +95,8 @@ class Cell(StateNode):
                 check_nesting(data)
         except (AttributeError, ValueError, OverflowError) as error:
             problem = f"this {type(record).__name__} cannot be stored"
-            raise safe_to_log(TypeError(f"{problem}: {error}"), problem) from None
+            shown = f"{problem}: {reason}" if (reason := safe_message(error)) else problem
+            raise safe_to_log(TypeError(f"{problem}: {error}"), shown) from None
         content = msgspec.Raw(data)
         return (
             content if content == self.content else self._codec.accepted(content, self.content, self._journal)
