@@ -18,7 +18,7 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 CALLS_MAX = 10_000
-"""Depth of calls that every command can reach."""
+"""Depth of calls that a command can reach, unless it catches the RecursionError of its first run."""
 LARGE_STACK_LEVELS = 10 * CALLS_MAX
 """Levels of recursion on the large stack. Most are for the frames of libraries, and for C code."""
 LARGE_STACK_BYTES = (255 if sys.platform == "win32" else 512) << 20
