@@ -2,6 +2,7 @@
 
 from tests.mutants.mutant import Mutant
 
+TXN_TESTS = "tests/unit/machines/kv/test_txn.py"
 WITH_RULES = (("unary_clients", 2), ("rules", 0.1))
 
 STORE = (
@@ -36,6 +37,15 @@ STORE = (
         new="put.lease, store.revision + 1",
         rule="one revision a transaction",
         why="each operation of a transaction gets a separate revision",
+    ),
+    Mutant(
+        name="half-a-planned-transaction-is-seen",
+        at="machines.kv.txn:_run",
+        old="store.put(step, revision)",
+        new="store.put(step)",
+        rule="one revision a transaction",
+        why="each put of a transaction that also reads or deletes gets a separate revision",
+        tests=(f"{TXN_TESTS}::test_all_writes_of_a_planned_transaction_share_one_revision",),
     ),
     Mutant(
         name="set-iterated-in-apply",

@@ -1,4 +1,4 @@
-"""Transactions that are refused. The model shows what the others do (tests/model)."""
+"""The revision of a transaction, and its refusal. The model covers the rest (tests/model)."""
 
 import pytest
 
@@ -33,6 +33,13 @@ def store():
 def txn(*success):
     """Returns a transaction that executes these operations unconditionally."""
     return Txn((), success)
+
+
+def test_all_writes_of_a_planned_transaction_share_one_revision(store):
+    result = execute_txn(store, txn(Put(b"a"), DeleteRange(b"b"), txn(Put(b"c")), Put(b"d")))
+    assert result.revision == store.revision == 5
+    assert [each.revision for each in result.responses] == [5] * 4
+    require_invariants(store)
 
 
 def test_a_transaction_that_is_refused_changes_nothing(store):
