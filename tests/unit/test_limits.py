@@ -1,6 +1,8 @@
 """The numbers in docs/reference/limits.md and etcd.md. The tests of each mechanism use smaller limits."""
 
+import asyncio
 import json
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -74,6 +76,21 @@ async def test_the_largest_call_of_an_object_leaves_space_for_its_effect():
     async with staged(machine, request_bytes_max=64 * MIB) as stage, stage.client(timeout_s=60) as client:
         upload = client.object(Upload, "upload")
         assert await upload.call(Upload.keep_head, bytes(size_bytes)) == size_bytes
+
+
+@simulated
+@pytest.mark.slow
+async def test_calls_share_rounds_under_the_highest_request_limit():
+    machine = load_store({"upload": Upload})
+    async with staged(machine, request_bytes_max=32 * MIB) as stage, AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(stage.client()) for _ in range(16)]
+        uploads = [client.object(Upload, "upload") for client in clients]
+        for upload in uploads:
+            await upload.call(Upload.keep_head, b"")
+        first_slot = stage.loop.replica.machine.applied_slot
+        calls = [upload.call(Upload.keep_head, bytes([n]) * 40 * KIB) for n, upload in enumerate(uploads)]
+        await asyncio.gather(*calls)
+        assert stage.loop.replica.machine.applied_slot - first_slot < len(calls)
 
 
 @simulated
