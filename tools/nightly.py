@@ -81,6 +81,7 @@ def all_parts(seed: int) -> Iterator[Part]:
         "" if sys.platform == "linux" else "needs Linux",
         CHAOS_LACKS_TOOLS,
     )
+    yield part("previous", "test-previous")
     yield part("ageing", "ageing", missing="" if sys.platform == "linux" else "needs Linux")
     yield part("long", "test-long-servers")
     yield part("interop", "test-interop")

@@ -1,0 +1,4 @@
+"""Runs the examples and public-API tests of the previous release against this checkout."""
+
+VERSION, COMMIT = "0.4.0", "d85793ef"
+"""The release with which a candidate is compared, and from which the trial upgrades. A clone may lack its tag."""
