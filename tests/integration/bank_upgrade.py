@@ -1,24 +1,13 @@
-"""The steps of a rolling upgrade of the bank's servers from 0.3.0."""
+"""The steps of a rolling upgrade of the bank's servers."""
 
 import os
 import shutil
 
 from paxos_rsm import Client
 from paxos_rsm.lab.bank import accounts
-from paxos_rsm.lab.bank.features import Feature
 from tests.compatibility.record import ROOT
 from tests.integration.releases import is_older, run_from
-from tests.integration.waiting import TIMEOUT_S, eventually, make_leader
-
-RELEASE = "70f679be"
-BROKEN_IN_RELEASE = {Feature.TRANSFERS, Feature.LARGE_INITIAL_VALUES}
-"""A leader of 0.3.0 loses the second call of a transaction, and its servers keep different large initial values."""
-
-
-def has_agreed(cluster, forms):
-    """Whether both objects have begun this form. A server that gets it in a snapshot does not log that."""
-    logs = cluster.logs().values()
-    return any(log.count(f"class=Account number={forms}") >= 2 for log in logs)
+from tests.integration.waiting import TIMEOUT_S, make_leader
 
 
 def start_release(cluster, package, folder):
@@ -27,10 +16,9 @@ def start_release(cluster, package, folder):
     for server in cluster:
         run_from(server, f"{package}{os.pathsep}{folder}")
     cluster.start(timeout_s=TIMEOUT_S)
-    eventually(lambda: has_agreed(cluster, 1), "objects")
 
 
-def upgrade(cluster, folder, bank, endpoints, wait_for_orders):
+def upgrade(cluster, folder, endpoints, wait_for_orders):
     """Upgrades one server at a time. On the way, each version leads the other one, and a leader is killed."""
 
     def lead(server):
@@ -51,6 +39,3 @@ def upgrade(cluster, folder, bank, endpoints, wait_for_orders):
     lead(third)
     assert [is_older(server) for server in cluster] == [False, False, True]
     restart(third, third.kill)
-    bank.source.features |= {Feature.TRANSFERS}
-    eventually(lambda: has_agreed(cluster, 2), "new edition")
-    wait_for_orders()

@@ -1,4 +1,4 @@
-"""Runs all features together on three servers, first through a rolling upgrade and then under faults.
+"""Runs all features together on three servers, through a rolling upgrade, a burst on narrow links, and faults.
 
 The exit status is 1 if a check has failed, and 4 if this machine cannot inject every kind of fault.
 """
@@ -11,7 +11,8 @@ from paxos_rsm.lab.chaos.kinds import NEEDS
 from paxos_rsm.lab.chaos.outcome import EXIT
 from paxos_rsm.lab.chaos.plan import draw_plan
 from paxos_rsm.lab.chaos.run import missing_needs
-from tests.trial.run import RELEASE, chaos_trial, upgrade_trial
+from tests.previous_release import VERSION
+from tests.trial.run import burst_trial, chaos_trial, upgrade_trial
 
 
 def report(checks):
@@ -23,7 +24,7 @@ def report(checks):
 
 def main():
     parser = argparse.ArgumentParser(prog="make trial", description=__doc__)
-    parser.add_argument("--only", choices=("upgrade", "chaos"))
+    parser.add_argument("--only", choices=("upgrade", "burst", "chaos"))
     parser.add_argument("--minutes", type=float, default=30, help="duration of the faults (default: 30)")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--out", type=Path, default=Path("build/trial"), help="for histories and logs")
@@ -31,11 +32,15 @@ def main():
     sys.stdout.reconfigure(line_buffering=True)
     plan = draw_plan(given.seed, servers=3, minutes=given.minutes)
     has_passed, missing = True, ()
-    if given.only != "chaos":
+    if given.only in (None, "upgrade"):
         out = given.out / f"upgrade-{given.seed}"
-        print(f"== upgrade from {RELEASE}, seed {given.seed}, logs in {out}")
+        print(f"== upgrade from {VERSION}, seed {given.seed}, logs in {out}")
         has_passed &= report(upgrade_trial(given.seed, out))
-    if given.only != "upgrade":
+    if given.only in (None, "burst"):
+        out = given.out / f"burst-{given.seed}"
+        print(f"== burst on narrow links, seed {given.seed}, logs in {out}")
+        has_passed &= report(burst_trial(given.seed, out))
+    if given.only in (None, "chaos"):
         out, missing = given.out / f"chaos-{given.seed}", missing_needs()
         print(f"== {given.minutes:g} minutes of chaos, seed {given.seed}, logs in {out}")
         has_passed &= report(chaos_trial(plan, missing, out))

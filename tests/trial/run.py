@@ -1,4 +1,4 @@
-"""Runs the workload of a trial while faults strike or servers are upgraded, and returns the checks."""
+"""Runs the workload of a trial during faults, an upgrade or a burst, and returns the checks."""
 
 import asyncio
 import json
@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing, contextmanager
 
 from paxos_rsm.checker import read_history
-from paxos_rsm.lab.bank import accounts
 from paxos_rsm.lab.bank.customers import Customers
 from paxos_rsm.lab.bank.features import Feature
 from paxos_rsm.lab.chaos.nemesis import Nemesis
@@ -19,9 +18,11 @@ from paxos_rsm.lab.chaos.run import DISK_BYTES, SEGMENT_BYTES
 from paxos_rsm.lab.chaos.verdict import Evidence, audit, judge, read_everything
 from paxos_rsm.lab.chaos.workload import ChaosLoad, Rates
 from paxos_rsm.lab.local.cluster import LocalCluster
-from tests.integration.bank_upgrade import BROKEN_IN_RELEASE, RELEASE, start_release, upgrade
+from tests.integration.bank_upgrade import start_release, upgrade
 from tests.integration.releases import is_older, unpack_release
+from tests.previous_release import COMMIT
 from tests.trial import checks
+from tests.trial.burst import check_recovery
 from tests.trial.checks import Exercise, check_of
 from tests.trial.clients import TIMEOUT_S, TrialClients, patient_client
 from tests.trial.users import enable_auth, endpoints_of
@@ -62,13 +63,27 @@ def upgrade_trial(seed, out):
             asyncio.run_coroutine_threadsafe(exercise(), loop).result()
 
         root = list(endpoints_of(cluster, "root").values())
-        await asyncio.to_thread(upgrade, cluster, cluster.directory, bank, root, wait)
+        await asyncio.to_thread(upgrade, cluster, cluster.directory, root, wait)
+        await exercise()
         return {"servers upgraded": sum(not is_older(server) for server in cluster)}
 
-    bank = Customers(FEATURES - BROKEN_IN_RELEASE)
-    with _cluster(out, OVERTIME_S, objects=dict.fromkeys(accounts.FIRST, "accounts:Account")) as cluster:
-        start_release(cluster, unpack_release(RELEASE, cluster.directory / "older"), cluster.directory)
+    bank = Customers(FEATURES)
+    objects = {name: f"accounts:{cls.__name__}" for name, cls in bank.objects.items()}
+    with _cluster(out, OVERTIME_S, objects=objects) as cluster:
+        start_release(cluster, unpack_release(COMMIT, cluster.directory / "older"), cluster.directory)
         return _run(cluster, bank, seed, out, upgrade_servers)
+
+
+def burst_trial(seed, out):
+    async def overload_links(trial):
+        trial.more_checks.append(await check_recovery(cluster))
+        await trial.until_exercised(since=trial.counts())
+        return {}
+
+    bank = Customers(FEATURES)
+    with _cluster(out, OVERTIME_S, objects=bank.objects, proxied=True) as cluster:
+        cluster.start(timeout_s=TIMEOUT_S)
+        return _run(cluster, bank, seed, out, overload_links)
 
 
 @contextmanager
@@ -99,7 +114,7 @@ def _run(cluster, bank, seed, out, disturb):
 
 class ReleaseTrial:
     def __init__(self, cluster, bank, seed, recorder):
-        self.recorder, self.problems = recorder, []
+        self.recorder, self.problems, self.more_checks = recorder, [], []
         self.observer = Observer(endpoints_of(cluster, "root"), recorder)
         self._cluster, self._bank = cluster, bank
         self._clients = TrialClients(cluster, seed)
@@ -172,6 +187,7 @@ class ReleaseTrial:
         }
         return [
             *judge(evidence),
+            *self.more_checks,
             check_of(
                 "never two holders",
                 checks.lock_errors(clients.writes, clients.beliefs),
