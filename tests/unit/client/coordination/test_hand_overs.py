@@ -102,6 +102,20 @@ async def test_a_user_with_permissions_below_the_name_is_woken_once(stage, woken
         assert woken.count(last._core.watches) == 1
 
 
+@pytest.mark.usefixtures("without_timers")
+async def test_clients_that_take_turns_get_one_response_for_each_hand_over(clients, woken):
+    responses = []
+
+    async def cycle(kv):
+        for _ in range(6):
+            async with contender(kv, "w"):
+                await asyncio.sleep(0.01)
+                responses.append(len(woken))
+
+    await asyncio.gather(*map(cycle, clients))
+    assert responses[30] - responses[12] == 30 - 12
+
+
 @pytest.mark.parametrize("hold_s", [0.3, 0.7])
 async def test_a_queue_that_moves_unseen_is_not_read_again(clients, monkeypatch, hold_s):
     reads = Mock(side_effect=RemoteKv.read)
