@@ -49,6 +49,7 @@ LEFT_OUT = {
 }
 
 NOT_FROM_OUTSIDE = {
+    "core.replica.snapshot_policy:SnapshotPolicy._staggered_bytes": "reads a hash that it has computed",
     "etcd.revision_notes:_read": "reads the server's own file, and ignores an invalid one",
     "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
     "client.transport.credentials:Credentials._postpone_others_if_healthy": "reads one enum, and ignores anything else",

@@ -41,7 +41,7 @@ HOLDS = (
     ),
     Mutant(
         name="writer-overlooks-readers",
-        at="locking.admission:Admission.blockers",
+        at="locking.admission:Admission._counted",
         old="self.reads and each.value.endswith(READING)",
         new="each.value.endswith(READING)",
         rule="a writer is alone",
