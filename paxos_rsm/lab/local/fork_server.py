@@ -16,6 +16,7 @@ environment, not counting ``PAXOS_RSM_*`` and ``PYTEST_*`` (pytest puts the name
 """
 
 import json
+import math
 import os
 import select
 import signal
@@ -23,6 +24,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from typing import IO
 
@@ -35,6 +37,8 @@ PREFIXES = ("PAXOS_RSM_", "PYTEST_")
 """Prefixes of the variables that a forked server can be given."""
 KILLED_BY_FORK_SERVER = -9
 """The status after SIGKILL. Windows has no such name, and imports this module for the help."""
+RECHECK_INTERVAL_S = 0.05
+"""Seconds after which a waiting thread checks whether another thread has read the exit status."""
 
 
 class ForkedProcess:
@@ -47,21 +51,34 @@ class ForkedProcess:
         self.returncode: int | None = None
         self._status = status
         """The pipe that delivers the exit status."""
+        self._lock = threading.RLock()
+        """Lets only one thread read the status, and keeps the process id valid while a signal is sent."""
 
     def poll(self) -> int | None:
         """Returns the exit code, or minus the signal that killed the process. None while it runs."""
-        return self._read_status(0)
+        with self._lock:
+            if self.returncode is None and self._has_status(0):
+                data = os.read(self._status, 16)
+                # Empty if the fork server was killed. That also closes the server's standard input, which stops it.
+                self.returncode = int(data) if data else KILLED_BY_FORK_SERVER
+                os.close(self._status)
+                self.stdin.close()
+            return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
         """Waits until the process has ended, and returns its exit code. Raises subprocess.TimeoutExpired."""
-        code = self._read_status(timeout)
-        if code is None:
-            raise subprocess.TimeoutExpired("paxos-rsm server", timeout or 0)
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while (code := self.poll()) is None:
+            left_s = deadline - time.monotonic()
+            if left_s <= 0:
+                raise subprocess.TimeoutExpired("paxos-rsm server", timeout or 0)
+            self._has_status(min(left_s, RECHECK_INTERVAL_S))
         return code
 
     def send_signal(self, number: int) -> None:
-        if self.poll() is None:
-            os.kill(self.pid, number)
+        with self._lock:
+            if self.poll() is None:
+                os.kill(self.pid, number)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)
@@ -69,18 +86,11 @@ class ForkedProcess:
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)
 
-    def _read_status(self, timeout_s: float | None) -> int | None:
-        if self.returncode is not None:
-            return self.returncode
+    def _has_status(self, timeout_s: float) -> bool:
+        """Waits up to ``timeout_s`` for the pipe to become readable, and returns whether it has."""
         poll = select.poll()  # `select.select` takes no descriptor above 1,023
         poll.register(self._status, select.POLLIN)
-        if poll.poll(None if timeout_s is None else timeout_s * 1000):
-            data = os.read(self._status, 16)
-            os.close(self._status)
-            # Empty if the fork server was killed. That also closes the server's standard input, which stops it.
-            self.returncode = int(data) if data else KILLED_BY_FORK_SERVER
-            self.stdin.close()
-        return self.returncode
+        return bool(poll.poll(timeout_s * 1000))
 
 
 class _ForkServer:

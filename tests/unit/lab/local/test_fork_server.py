@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -68,6 +69,22 @@ def test_wait_times_out_while_the_process_runs(output):
         process.wait(0.01)
     process.kill()
     assert process.wait(30) == -signal.SIGKILL
+
+
+def test_threads_may_wait_poll_and_kill_at_once(output):
+    """The nemesis kills a server in one thread while another thread checks which servers run."""
+
+    def kill_until_ended(process):
+        while process.poll() is None:
+            process.kill()
+        return process.returncode
+
+    with ThreadPoolExecutor(6) as threads:
+        for _ in range(20):
+            process = run(output, "watch", "key", "--endpoints", "127.0.0.1:1")
+            results = [threads.submit(process.wait, 30) for _ in range(3)]
+            results += [threads.submit(kill_until_ended, process) for _ in range(3)]
+            assert {each.result() for each in results} == {-signal.SIGKILL}
 
 
 def test_a_killed_fork_server_is_replaced(output, monkeypatch):
