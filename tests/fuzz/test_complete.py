@@ -60,7 +60,7 @@ NOT_FROM_OUTSIDE = {
     "core.replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
     "core.replica.snapshot_keeper:SnapshotKeeper._restore_fetched": "passes on the result of SnapshotStore.read",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
-    "machines.base:StateMachine.restore": "a Protocol",
+    "machines.required:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
     "machines.kv.machine:CommandCodec.decode_checked": "a Protocol",
     "objects.replay.encodings:Encoding.decode": "abstract",

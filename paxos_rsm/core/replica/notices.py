@@ -8,15 +8,14 @@ until it agrees with their clocks.
 from paxos_rsm.core.replica.surroundings import Clock, Peers
 from paxos_rsm.machines.base import (
     CLOCK,
-    BeginStrict,
     ClockStateMachine,
     FormedStateMachine,
     NewForm,
     StateMachine,
-    StrictStateMachine,
     Timeout,
     VersionedStateMachine,
 )
+from paxos_rsm.machines.internal import BeginStrict, StrictStateMachine
 
 SLOWER = 0.9
 """Speed of the time while it is ahead of the server's clock."""

@@ -22,15 +22,8 @@ from heapq import heapify, heappop, heappush
 from paxos_rsm.core.codec.frames import timeouts_frame
 from paxos_rsm.core.paxos.core import Ticks
 from paxos_rsm.core.paxos.types import Ballot
-from paxos_rsm.machines.base import (
-    CLOCK,
-    COLLIDING_LEASE,
-    ENDS_LEASE,
-    ENDS_OBJECT_TIMER,
-    OneShot,
-    Timeout,
-    Timer,
-)
+from paxos_rsm.machines.base import CLOCK, OneShot, Timeout, Timer
+from paxos_rsm.machines.internal import COLLIDING_LEASE, ENDS_LEASE, ENDS_OBJECT_TIMER
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.util.structs import mutable
 

@@ -39,7 +39,7 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.messages import Accepted, Message, Promise, StateDigest, TimerReply, TimerRequest
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
 from paxos_rsm.core.wal.base import KEEP_BOTH
-from paxos_rsm.machines.base import BeginStrict
+from paxos_rsm.machines.internal import BeginStrict
 from paxos_rsm.util.structs import mutable, record
 
 PROTOCOL_VERSIONS = (1,)

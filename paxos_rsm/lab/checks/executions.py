@@ -23,12 +23,12 @@ from paxos_rsm.machines.base import (
     GuardedStateMachine,
     Position,
     StateMachine,
-    StrictStateMachine,
     TimedStateMachine,
     Timeout,
 )
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.frames import BadFrame
+from paxos_rsm.machines.internal import StrictStateMachine
 
 
 class _Batch(NamedTuple):

@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable, Collection
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import NO_VERSION
+from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.machine.forms import ClassForm, Form, class_form
 from paxos_rsm.objects.machine.logged_form import LoggedForm

@@ -1,6 +1,7 @@
 """The form of a class that the log has begun, and what follows from it on this server."""
 
-from paxos_rsm.machines.base import NO_VERSION, NewForm
+from paxos_rsm.machines.base import NewForm
+from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects.machine.rules import ObjectRules
 
 

@@ -13,18 +13,9 @@ from zlib import crc32
 
 import msgspec
 
-from paxos_rsm.machines.base import (
-    CLOCK,
-    VERSION,
-    BeginStrict,
-    Caller,
-    NewForm,
-    OneShot,
-    Position,
-    Timeout,
-    Timer,
-)
+from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
 from paxos_rsm.machines.effects import StateVersion, Work
+from paxos_rsm.machines.internal import BeginStrict
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.definition import definition_of

@@ -10,8 +10,8 @@ from typing import Any
 from zlib import crc32
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import NO_VERSION
 from paxos_rsm.machines.effects import StateVersion
+from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects.json_state import TIMERS
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.forms import FIRST_VERSION, Form

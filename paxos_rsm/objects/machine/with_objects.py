@@ -11,8 +11,8 @@ all members have its class, which the log says (``VersionedStateMachine``). Unti
 does, and its snapshots are those of the store.
 
 The store and the objects share the numbers of timers. Each object has a range of negative numbers, which its name
-determines. The highest one stands for the object's VERSION (see the example in base.py). The object's own timers 1, 2,
-... count down from there.
+determines. The highest one stands for the object's VERSION (see the example in machines/internal.py). The object's own
+timers 1, 2, ... count down from there.
 
 With access control, calls need the permission for the key ``objects/NAME``. Operations need the root role.
 """
@@ -27,22 +27,15 @@ from zlib import crc32
 import msgspec
 
 from paxos_rsm.errors import ConfigError, MachineFailed
-from paxos_rsm.machines.base import (
-    CLOCK,
+from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
+from paxos_rsm.machines.effects import Work
+from paxos_rsm.machines.internal import (
     COLLIDING_LEASE,
     ENDS_LEASE,
     ENDS_OBJECT_TIMER,
     NO_VERSION,
-    VERSION,
     BeginStrict,
-    Caller,
-    NewForm,
-    OneShot,
-    Position,
-    Timeout,
-    Timer,
 )
-from paxos_rsm.machines.effects import Work
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
 from paxos_rsm.machines.kv.permission_checks import refusal as denial

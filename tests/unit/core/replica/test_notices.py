@@ -10,7 +10,8 @@ import pytest
 from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.core.replica.notices import Notices
-from paxos_rsm.machines.base import CLOCK, NO_FORM, VERSION, BeginStrict, NewForm, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Position, Timeout
+from paxos_rsm.machines.internal import NO_FORM, BeginStrict
 from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine

@@ -5,7 +5,8 @@ import logging
 import pytest
 
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
-from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm, Timeout
+from paxos_rsm.machines.base import VERSION, NewForm, Timeout
+from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder

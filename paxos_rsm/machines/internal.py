@@ -1,0 +1,48 @@
+"""Special timeouts that the server shares with the store and with replicated objects. Users' machines need none."""
+
+from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
+
+from paxos_rsm.machines.optional import Timeout
+
+# Timeouts also carry the time of day and the version of the code. Their timers are numbers that no machine can set.
+#
+# An example: the servers A, B and C replicate one object. A new release of its class adds a command with ``since=2``.
+# Before its commands, each server logs a *notice*: ``Timeout(CLOCK, its time)``, and then these timeouts:
+#
+#     the servers                  the timeout                           its effect, on every server
+#     ---------------------------  ------------------------------------  ----------------------------------------------
+#     start with the old class     NewForm(VERSION, FORMED + 1, form 1)  the old class counts: its form is in the log
+#     all run it                   Timeout(VERSION, 1)                   none
+#     A stops                      Timeout(VERSION, NO_VERSION)          none
+#     A runs the new class         Timeout(VERSION, 1), also from A      none, so A refuses the new command, too
+#     B and C run it, too          NewForm(VERSION, FORMED + 2, form 2)  the new command works; the old class would stop
+#     all have executed that       Timeout(VERSION, 2)                   none
+#
+# The form alone decides what an object executes, so the same happens without ``since``, with version 1 throughout.
+# Without forms, the new command would work from the first ``Timeout(VERSION, 2)`` on. A ``BeginStrict(VERSION,
+# STRICT)`` is added to the notices until it is executed. FORMED and STRICT are in objects/machine/. Beside a store,
+# each object has its own timer in the place of VERSION (objects/machine/with_objects.py).
+
+NO_VERSION = 0
+"""Instead of a version: a member is not connected, or does not have the machine. Versions start at 1."""
+NO_FORM = 0
+"""Instead of the hash of a form: the member does not have the machine, or its release knows no forms."""
+
+COLLIDING_LEASE = 1 << 64
+"""Clients choose the numbers of leases, so a lease may have the negative number of an object's timer. Servers know such
+a lease by its number plus COLLIDING_LEASE. The log has only the number."""
+ENDS_LEASE, ENDS_OBJECT_TIMER = 1 << 63, 1 << 62
+"""Bits in the arming of a timeout that say which of the two it ends. Without them, it is for both."""
+
+
+class BeginStrict(Timeout):
+    """A timeout of a timer in ``versions``, from which on the strict rules hold for the commands of an object."""
+
+
+@runtime_checkable
+class StrictStateMachine(Protocol):
+    """A machine of replicated objects. Earlier releases do not know their strict rules (``object_machine.py``)."""
+
+    def strict_notices(self) -> Sequence[BeginStrict]:
+        """Returns the timeouts that begin the strict rules, to log once all members know them. Empty afterwards."""
