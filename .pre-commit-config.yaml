@@ -30,6 +30,6 @@ repos:
         pass_filenames: false
       - id: house
         name: the rules of the house
-        entry: .venv/bin/pytest -q tests/test_house.py
+        entry: .venv/bin/pytest -q tests/project/test_house.py
         language: system
         pass_filenames: false

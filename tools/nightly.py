@@ -77,7 +77,7 @@ def all_parts(seed: int) -> Iterator[Part]:
     )
     yield Part(
         "trial",
-        (sys.executable, "-m", "tests.trial", "--seed", str(seed)),
+        (sys.executable, "-m", "tests.campaigns.trial", "--seed", str(seed)),
         "" if sys.platform == "linux" else "needs Linux",
         CHAOS_LACKS_TOOLS,
     )

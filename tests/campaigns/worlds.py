@@ -22,23 +22,23 @@ from paxos_rsm.lab.engine.campaign import run_campaign
 from paxos_rsm.lab.engine.runner import cores
 from paxos_rsm.lab.world.program import program_simulator
 from paxos_rsm.lab.world.program_run import ProgramRun
-from tests.campaigns import examples
-from tests.campaigns.cancellations import cancellations
-from tests.campaigns.gateway import gateway
-from tests.campaigns.holds import candidacies, read_write_locks, semaphores, shared_locks
-from tests.campaigns.identities import identities
-from tests.campaigns.leases import leases
-from tests.campaigns.locks import elections, locks
-from tests.campaigns.object_events import events
-from tests.campaigns.object_leases import object_leases
-from tests.campaigns.object_time import object_time
-from tests.campaigns.overload import overload
-from tests.campaigns.runners import intervals, leaders, partitions
-from tests.campaigns.seats import seats
-from tests.campaigns.shared_state import barriers, groups, updates, views
-from tests.campaigns.store import members, store
-from tests.campaigns.upgrades import upgrades
-from tests.campaigns.watches import watches
+from tests.campaigns.programs import examples
+from tests.campaigns.programs.cancellations import cancellations
+from tests.campaigns.programs.gateway import gateway
+from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
+from tests.campaigns.programs.identities import identities
+from tests.campaigns.programs.leases import leases
+from tests.campaigns.programs.locks import elections, locks
+from tests.campaigns.programs.object_events import events
+from tests.campaigns.programs.object_leases import object_leases
+from tests.campaigns.programs.object_time import object_time
+from tests.campaigns.programs.overload import overload
+from tests.campaigns.programs.runners import intervals, leaders, partitions
+from tests.campaigns.programs.seats import seats
+from tests.campaigns.programs.shared_state import barriers, groups, updates, views
+from tests.campaigns.programs.store import members, store
+from tests.campaigns.programs.upgrades import upgrades
+from tests.campaigns.programs.watches import watches
 
 WORK_S = float(os.environ.get("WORLD_SECONDS", "30"))
 """Simulated seconds with faults."""

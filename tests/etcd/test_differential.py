@@ -1,7 +1,7 @@
 """Sends the same random operations to a real etcd and to our cluster. All fields of the answers must be equal.
 
-The simple model of tests/model answers, too. This shows that it follows etcd's rules. All three begin at the same
-revision. Each example begins by deleting all keys and leases.
+The simple model of tests/campaigns/model answers, too. This shows that it follows etcd's rules. All three begin at
+the same revision. Each example begins by deleting all keys and leases.
 
 ``ETCD_EXAMPLES=1000`` plays that number of examples, and ``HYPOTHESIS_PROFILE=explore`` draws new ones. Failures are
 not shrunk: the message has the operation that was answered differently, and both answers.
@@ -21,9 +21,7 @@ from paxos_rsm.lab.checks.kv_reference import KvReference
 from paxos_rsm.machines.kv.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Range, Txn
 from paxos_rsm.util.key_ranges import ALL_FROM
 from paxos_rsm.wire.codes import StatusCode
-from tests.etcd.real_etcd import etcd_version
-from tests.etcd.stores import Answer, Store
-from tests.model.commands import (
+from tests.campaigns.model.commands import (
     COMPACTIONS,
     DELETES,
     GRANTS,
@@ -36,6 +34,8 @@ from tests.model.commands import (
     placed,
     weighted,
 )
+from tests.etcd.real_etcd import etcd_version
+from tests.etcd.stores import Answer, Store
 
 EXAMPLES = int(os.environ.get("ETCD_EXAMPLES", "60"))
 

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster
-from tests.databases import content, database_of, random_store, store_in
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd, restoring_path
-from tests.forms import short_or_long
 from tests.integration.command_line import restore, said
+from tests.support.databases import content, database_of, random_store, store_in
+from tests.support.forms import short_or_long
 
 KEYS = 200
 PATIENT = "--command-timeout=60s"

@@ -18,9 +18,9 @@ from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.lab.checks.kv_reference import KvReference, in_range
 from paxos_rsm.machines.kv.types import Command, Compact, Put
 from paxos_rsm.util.key_ranges import ALL_FROM
+from tests.campaigns.model.commands import DELETES, PLAIN_PUTS, PUTS, REVOKES, TXNS, placed, weighted
 from tests.etcd.stores import DIFFERENT_HEADERS, Store
 from tests.etcd.test_differential import LONG_GRANTS, LockStep
-from tests.model.commands import DELETES, PLAIN_PUTS, PUTS, REVOKES, TXNS, placed, weighted
 
 EXAMPLES = int(os.environ.get("ETCD_EXAMPLES", "60")) // 3
 TIMEOUT_S = 60.0

@@ -12,8 +12,8 @@ import traceback
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.integration.namespaces import SUBNET, Network
-from tests.integration.units import Host
+from tests.integration.deployment.namespaces import SUBNET, Network
+from tests.integration.deployment.units import Host
 
 HOME = "/var/lib/home"
 PROGRAMS = "/usr/local/bin"

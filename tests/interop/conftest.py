@@ -13,7 +13,6 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm.wire.rpc_server import RpcServer
-from tests.certificates import Authority
 from tests.conftest import MEASURED
 from tests.interop.our_server import calls_of
 from tests.interop.processes import Ended, run
@@ -27,6 +26,7 @@ from tests.interop.programs import (
     node_modules,
 )
 from tests.interop.service import TestService
+from tests.support.certificates import Authority
 
 FOLDER = Path(__file__).resolve().parent
 TIMEOUT_S = 400

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority
 from tests.interop.cases import CASES, run_cases
 from tests.interop.conftest import Ours
 from tests.interop.processes import running
 from tests.interop.programs import GRPCIO_NEW, GRPCIO_OLD, grpcio
 from tests.interop.proxies import PROXIES, proxy_to
 from tests.interop.wire_client import WireClient
+from tests.support.certificates import Authority
 
 
 async def failures(port: int, tls: ssl.SSLContext | None = None) -> Sequence[str]:

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority
 from tests.interop.conftest import CLIENTS, Ours, run_client
 from tests.interop.processes import Ended
 from tests.interop.proxies import PROXIES, proxy_to
+from tests.support.certificates import Authority
 
 
 async def check(ended: Ended, ours: Ours) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration import coordination_page as page
+from tests.integration.manual import coordination_page as page
 from tests.interop.programs import web_python
 
 CELERY_SETTINGS = """
@@ -27,7 +27,7 @@ signals.task_failure.connect(myapp.failed)
     ],
 )
 def test_the_page_with_real_frameworks(promise, tmp_path):
-    """Each ``promise`` is a scenario of tests/integration/coordination_page.py, with its assertions."""
+    """Each ``promise`` is a scenario of tests/integration/manual/coordination_page.py, with its assertions."""
     programs = Path(web_python()).parent
     (tmp_path / "broker").mkdir()
     with page.new_site(tmp_path) as site:

@@ -20,10 +20,10 @@ from paxos_rsm import AsyncClient, Client, Tls
 from paxos_rsm._proto import auth_pb2, auth_pb2_grpc, kv_pb2, kv_pb2_grpc
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.lab.local.cluster import LocalCluster
-from tests.certificates import Authority
 from tests.integration.clients import DEADLINE_S
 from tests.integration.load import Load
 from tests.interop.programs import command, node_modules
+from tests.support.certificates import Authority
 
 USER, PASSWORD = "ann", "hers"
 USERS = [

@@ -13,7 +13,7 @@ import pytest
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.shim import ServerFaults, preload_library
 from paxos_rsm.util.tls.certificates import issue
-from tests.integration.units import skip_without_units
+from tests.integration.deployment.units import skip_without_units
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
 from tests.interop.programs import command as installed

@@ -10,7 +10,7 @@ from zipfile import ZipFile
 import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
-from tests.integration.units import skip_without_units
+from tests.integration.deployment.units import skip_without_units
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
 from tests.interop.programs import Unavailable, command, wheels

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority
 from tests.interop.cases import LARGE_BYTES, SERVICE, body_size, simple_request
 from tests.interop.conftest import Ours
 from tests.interop.processes import run
 from tests.interop.programs import command
 from tests.interop.service import messages
+from tests.support.certificates import Authority
 
 HEADERS = ("-H", "content-type: application/grpc", "-H", "te: trailers")
 METHOD = SERVICE + "UnaryCall"

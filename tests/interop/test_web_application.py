@@ -15,9 +15,9 @@ import pytest
 from examples.web import Seats
 from paxos_rsm import AsyncClient
 from paxos_rsm.lab.local.ports import PortHolder, port_is_free
-from tests.forms import LONG
 from tests.interop.processes import running
 from tests.interop.programs import ROOT, web_python
+from tests.support.forms import LONG
 
 MACHINES = (0, 1, 2)
 VISITORS = 8

@@ -14,11 +14,11 @@ from tests.conftest import MEASURED
 from tests.etcd.etcdctl import etcdctl_at
 from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path
 from tests.etcd.test_moving import saved
-from tests.forms import short_or_long
 from tests.integration.command_line import restore, running
 from tests.integration.waiting import eventually
 from tests.kubernetes.api_server import TIMEOUT_S, ApiServer, Watcher
 from tests.kubernetes.programs import kubernetes_version
+from tests.support.forms import short_or_long
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 

@@ -11,7 +11,7 @@ import yaml
 from paxos_rsm._version import RELEASE
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.etcd.real_etcd import HOW_TO_INSTALL, etcd_path, etcd_version
-from tests.integration.namespaces import Network
+from tests.integration.deployment.namespaces import Network
 from tests.integration.waiting import eventually
 from tests.kubernetes.nodes import ENGINE, KUBECONFIG, SUBNET, Node
 from tests.kubernetes.programs import kubernetes_version

@@ -19,6 +19,7 @@ def check_out(folder):
     (folder / "paxos_rsm").symlink_to(ROOT / "paxos_rsm")
     shutil.copy(default_port.__file__, folder)
     for name in HARNESS:
+        (folder / "tests" / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / "tests" / name, folder / "tests" / name)
     changes = _git("diff", "--find-renames", "--name-status", "--diff-filter=MR", COMMIT, "--", "tests/*.py")
     for _, *names in map(str.split, changes.decode().splitlines()):

@@ -30,6 +30,7 @@ HARNESS = (
     "calls.py",
     "conftest.py",
     "stage.py",
+    "support/network.py",
     "unit/cli/conftest.py",
     "unit/cli/fake_client.py",
     "unit/client/conftest.py",

@@ -13,7 +13,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
-from tests.campaigns import class_versions
+from tests.campaigns.programs import class_versions
 from tests.compatibility.recipes import own_forms
 from tests.pythons.shop import HEART, Rarities, Shop, Titles
 

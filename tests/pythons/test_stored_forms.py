@@ -16,8 +16,8 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.compatibility.recipes import READ
+from tests.project.test_house import ROOT
 from tests.pythons import STORED_FORMS, shop
-from tests.test_house import ROOT
 
 RELEASES = sorted(file.stem for file in STORED_FORMS.glob("*.json"))
 FIRST = "3.11.7"

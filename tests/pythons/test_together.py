@@ -8,9 +8,9 @@ import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import eventually, same_state
+from tests.project.test_house import ROOT
 from tests.pythons import PYTHONS
 from tests.pythons.shop import Shop
-from tests.test_house import ROOT
 
 pytestmark = pytest.mark.skipif(len(PYTHONS) < 2, reason="needs another Python: make test-pythons")
 

@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.lab.sim.member_run import MemberRun
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 
 EVENTS = 5000
 SEEDS = short_or_long(6, 48)

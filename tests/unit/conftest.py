@@ -1,6 +1,6 @@
 import pytest
 
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 from tests.unit.server.http_stage import http_stage
 
 

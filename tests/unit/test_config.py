@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.config import OPTIONS, ServerConfig, Tuning, load_config
 from paxos_rsm.core.datadir.identity import IDENTITY_NAME
 from paxos_rsm.errors import ConfigError
-from tests.raised import raised
+from tests.support.raised import raised
 
 THREE = "n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384"
 

@@ -1,4 +1,4 @@
-"""The scheduler of ``examples/``. ``tests/campaigns/examples.py`` runs it with workers."""
+"""The scheduler of ``examples/``. ``tests/campaigns/programs/examples.py`` runs it with workers."""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""What a SharedServer says before any process is started. ``integration/test_shared_server.py`` has the rest."""
+"""What a SharedServer says before any process is started.
+
+``integration/cluster/test_shared_server.py`` has the rest.
+"""
 
 import json
 import threading

@@ -17,8 +17,8 @@ import pytest
 
 from examples.inventory import Inventory
 from paxos_rsm.testing import LocalCluster
-from tests.certificates import Authority
 from tests.integration.waiting import eventually
+from tests.support.certificates import Authority
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = ROOT / "build" / "windows"

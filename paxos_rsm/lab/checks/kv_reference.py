@@ -1,7 +1,8 @@
 """A second, naive implementation of the key-value store, to detect bugs that all servers share.
 
 It keeps every version of every key, has no index, and shares only the types of commands and results with the real
-store. ``tests/model`` compares the two on drawn commands, and ``tests/etcd`` runs this one beside a real etcd.
+store. ``tests/campaigns/model`` compares the two on drawn commands, and ``tests/etcd`` runs this one beside
+a real etcd.
 """
 
 from collections.abc import Iterable, Iterator

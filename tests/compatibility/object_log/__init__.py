@@ -4,6 +4,6 @@
 ``record.py``      the script that wrote the data
 ``data.tar.xz``    two data directories, each with ``expected.json``: what the release answered before it was killed
 
-``tests/mutants/catalogue/old_logs.py`` disables each rule, and
+``tests/campaigns/mutants/catalogue/old_logs.py`` disables each rule, and
 ``tests/integration/old_engines/test_older_objects.py`` must fail.
 """

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
-from tests.integration.test_mixed_versions import older, run_from  # noqa: F401
+from tests.integration.upgrades.test_mixed_versions import older, run_from  # noqa: F401
 from tests.integration.waiting import eventually, same_state
 
 pytestmark = pytest.mark.upgrade

@@ -10,7 +10,7 @@ from paxos_rsm import Client
 from tests.compatibility.record import unpack_package
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
-from tests.integration.test_mixed_versions import older, run_from  # noqa: F401
+from tests.integration.upgrades.test_mixed_versions import older, run_from  # noqa: F401
 from tests.integration.waiting import eventually, make_leader, same_state
 
 pytestmark = pytest.mark.upgrade

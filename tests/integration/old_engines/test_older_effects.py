@@ -36,7 +36,7 @@ from tests.compatibility.effect_log.record import FOLDER, OBJECTS, STORED_IN, re
 from tests.compatibility.record import unpack
 from tests.integration.clients import DEADLINE_S, client_at
 from tests.integration.command_line import ask, printed
-from tests.integration.test_older_data import started
+from tests.integration.upgrades.test_older_data import started
 from tests.integration.waiting import eventually, same_state
 
 TIMEOUT = "--command-timeout", f"{DEADLINE_S:g}s"

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.checker import Operation, Recorder, read_history, write_history
 from paxos_rsm.checker.history import freeze, operation_from_json, operation_to_json, validate
 from paxos_rsm.errors import HistoryError
-from tests.raised import raised
+from tests.support.raised import raised
 
 LINE = (
     '{"process": 3, "op": "put", "key": "k1", "input": "a", "output": null, "call": 12.5, "return": 13.25,'

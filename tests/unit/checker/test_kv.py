@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.checker import Operation, Verdict, check
 from paxos_rsm.checker.kv import KV
 from paxos_rsm.errors import HistoryError
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.checker.brute import brute, conditions, explains, spoilt
 from tests.unit.checker.objects import store_history
 

@@ -9,8 +9,8 @@ import pytest
 from paxos_rsm.checker import Model, Operation, Verdict, check, linearizability, models
 from paxos_rsm.checker.models import CasRegister, Counter, Lock, Register
 from paxos_rsm.errors import HistoryError
-from tests.forms import short_or_long
-from tests.raised import raised
+from tests.support.forms import short_or_long
+from tests.support.raised import raised
 from tests.unit.checker.brute import execution
 from tests.unit.checker.objects import OBJECTS
 

@@ -8,7 +8,7 @@ from paxos_rsm.checker import Operation, check
 from paxos_rsm.checker.model import ILLEGAL
 from paxos_rsm.checker.models import MODELS, CasRegister, Counter, Lock, Register
 from paxos_rsm.errors import HistoryError
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.checker.brute import brute, conditions, execution, explains, spoilt
 from tests.unit.checker.objects import OBJECTS
 

@@ -10,7 +10,7 @@ import pytest
 
 from paxos_rsm.checker import Operation, Verdict, check_revisions
 from paxos_rsm.errors import HistoryError
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.checker.brute import brute, conditions, copied, ordered
 from tests.unit.checker.objects import RevisionStore, store_history
 

@@ -15,7 +15,7 @@ from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import MemberStatus
 from paxos_rsm.client.transport.endpoints import EndpointRing, open_channel, parse_endpoints
-from tests.network import unknown_names
+from tests.support.network import unknown_names
 from tests.unit.cli.helpers import refused
 from tests.unit.wire.helpers import running_server
 

@@ -14,7 +14,7 @@ from paxos_rsm.cli import quick
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT
 from paxos_rsm.wire import lone_call
-from tests.fuzz.values import blob, number
+from tests.campaigns.fuzz.values import blob, number
 from tests.unit.cli.helpers import own_environment, run
 
 FOUND = pb.RangeResponse(

@@ -16,7 +16,7 @@ import pytest
 
 from paxos_rsm.cli.app import cli
 from paxos_rsm.cli.shell import Completer, default_history
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 from tests.unit.cli.helpers import ROOT, command, own_environment, refused, run
 
 

@@ -36,8 +36,8 @@ from paxos_rsm import (
     Unavailable,
     Watch,
 )
-from tests.forms import short_or_long
 from tests.integration.waiting import eventually
+from tests.support.forms import short_or_long
 
 pytestmark = pytest.mark.nightly_long_form
 

@@ -12,8 +12,8 @@ import pytest_asyncio
 from paxos_rsm.client import core
 from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.testing import InProcessCluster
-from tests.forms import short_or_long
 from tests.stage import simulated, staged
+from tests.support.forms import short_or_long
 from tests.unit.client.interrupted import (
     PROGRAMS,
     TTL_S,

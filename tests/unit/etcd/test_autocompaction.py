@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.etcd.autocompaction import HOUR_MS, AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.settings.definitions import Tuning
-from tests.raised import raised
+from tests.support.raised import raised
 
 PERIODIC, REVISION = CompactionMode.PERIODIC, CompactionMode.REVISION
 MINUTE_MS = 60_000

@@ -9,8 +9,8 @@ from paxos_rsm import ResourceExhausted
 from paxos_rsm.etcd import revision_notes
 from paxos_rsm.etcd.housekeeping import CHECK_S, RULES_MARGIN_BYTES
 from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, HALVE_ON_WRITE, Put, SetQuota, SetRules
-from tests.databases import database_of, store_in
 from tests.stage import simulated, staged, until
+from tests.support.databases import database_of, store_in
 from tests.unit.etcd.test_default_quota import restarted, store_after
 
 pytestmark = simulated

@@ -17,8 +17,8 @@ from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetQuota
 from paxos_rsm.server.bootstrap.machine_loading import load_store
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.calls import refused
-from tests.databases import content, store_in
 from tests.stage import simulated, staged, staged_cluster
+from tests.support.databases import content, store_in
 from tests.unit.server.fakes import formed
 
 pytestmark = simulated

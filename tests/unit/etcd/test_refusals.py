@@ -1,4 +1,4 @@
-"""Requests that etcd's services refuse, and odd ones that they answer. ``tests/fuzz`` has random ones.
+"""Requests that etcd's services refuse, and odd ones that they answer. ``tests/campaigns/fuzz`` has random ones.
 
 Each is refused with etcd's status and message, or with our own message if etcd has none, and changes nothing.
 """

@@ -22,7 +22,7 @@ from paxos_rsm.machines.frames import Executed
 from paxos_rsm.machines.session_snapshots import HEADER, MAGIC, MAGIC_1, RESULTS_AT_ONCE, RUNNING, SESSION
 from paxos_rsm.machines.sessions import DIGEST_SLOTS, DIGESTS_MAX, SESSION_RESULTS_MAX
 from paxos_rsm.machines.slices import Slices
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.machines.helpers import BatchDiary, Diary, Log, opened
 
 ROOT = Path(__file__).parents[3]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.objects.method_bodies import EQUAL, LISTED, REFUSED, body_of, text_of, verdict
 
 RULES = Path(__file__).parents[3] / "docs/build/object-rules.md"

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.errors import CommandFailed, InvalidArgument
 from paxos_rsm.objects.call_encoding import CurrentMethod
 from paxos_rsm.objects.methods import Marked
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 class Full(Exception): ...

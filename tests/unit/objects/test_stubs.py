@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.forms import long_only
+from tests.support.forms import long_only
 
 ROOT = Path(__file__).resolve().parents[3]
 

@@ -13,8 +13,8 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.server import tls_setup
 from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
 from paxos_rsm.util.tls.tls import Revoked, common_name
-from tests.certificates import EXPIRED_DAYS, Authority
 from tests.stage import until
+from tests.support.certificates import EXPIRED_DAYS, Authority
 
 DAY_S = 86_400
 

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.checks import parse_initial_cluster, url_address
 from paxos_rsm.settings.definitions import FRAME_OVERHEAD_BYTES, ServerConfig, Tuning, member_id_of
-from tests.raised import raised
+from tests.support.raised import raised
 
 THREE = "n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384"
 

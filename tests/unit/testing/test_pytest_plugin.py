@@ -1,6 +1,6 @@
 """The pytest plugin: it is found by its entry point, costs nothing if unused, and has clear errors.
 
-tests/integration/test_fixtures.py uses its fixtures.
+tests/integration/client/test_fixtures.py uses its fixtures.
 """
 
 import subprocess

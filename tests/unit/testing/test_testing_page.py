@@ -1,6 +1,6 @@
 """The example in docs/build/testing.md: its test fails with the printed output, and its fix passes.
 
-``tests/integration/test_reader.py`` runs all blocks, and ``tests/campaigns`` plays the program for longer.
+``tests/integration/manual/test_reader.py`` runs all blocks, and ``tests/campaigns`` plays the program for longer.
 """
 
 import importlib

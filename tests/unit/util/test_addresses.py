@@ -1,5 +1,5 @@
 from paxos_rsm.util.addresses import host_and_port, is_loopback, is_secure, parse_address
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 def test_addresses_are_normalized_and_get_the_default_port():

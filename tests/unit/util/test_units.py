@@ -1,7 +1,7 @@
 """Parsing durations, sizes and switches."""
 
 from paxos_rsm.util.units import SPOKEN_DURATION_MS, human_bytes, parse_duration_ms, parse_size, parse_switch
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 def test_durations():

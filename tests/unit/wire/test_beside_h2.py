@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from paxos_rsm.wire.header_blocks import encode_fields
 from paxos_rsm.wire.http2_frames import FRAME_BYTES, GOAWAY, PREFACE, SETTINGS, ErrorCode, frame
 from paxos_rsm.wire.limits import Limits
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.wire.helpers import End, Recorder, frames
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"here")]

@@ -1,4 +1,7 @@
-"""Limits on the memory and work that a peer can cause. integration/test_hostile_clients.py uses real servers."""
+"""Limits on the memory and work that a peer can cause.
+
+integration/overload/test_hostile_clients.py uses real servers.
+"""
 
 import zlib
 from struct import pack

@@ -22,7 +22,7 @@ from paxos_rsm.wire.http2_frames import (
 )
 from paxos_rsm.wire.http2_streams import StreamGone
 from paxos_rsm.wire.limits import Limits
-from tests.forms import for_each
+from tests.support.forms import for_each
 from tests.unit.wire.helpers import ANSWER, HEAD, End, Pair, Recorder
 
 

@@ -43,7 +43,7 @@ from paxos_rsm.wire.http2_frames import (
 )
 from paxos_rsm.wire.http2_streams import StreamGone
 from paxos_rsm.wire.limits import Limits
-from tests.forms import for_each
+from tests.support.forms import for_each
 from tests.unit.wire.helpers import REQUEST, End, Frame, Recorder, frames, running_server
 
 UNKNOWN_TYPE = 0x42

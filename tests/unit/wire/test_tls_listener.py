@@ -17,7 +17,7 @@ from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.socket_end import SocketEnd
 from paxos_rsm.wire.tls_listener import PortTls
-from tests.certificates import EXPIRED_DAYS, Authority
+from tests.support.certificates import EXPIRED_DAYS, Authority
 from tests.unit.wire.helpers import service
 
 

@@ -17,7 +17,7 @@ from paxos_rsm.wire import unix_sockets
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.tls_listener import PortTls
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 @pytest.fixture(autouse=True)

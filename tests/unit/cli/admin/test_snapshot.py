@@ -31,7 +31,7 @@ from paxos_rsm.recipes import Counter
 from paxos_rsm.server.bootstrap.machine_loading import load_store
 from paxos_rsm.testing import InProcessCluster
 from paxos_rsm.wire.codes import StatusError
-from tests.databases import add_access_control, content, database_of, random_store
+from tests.support.databases import add_access_control, content, database_of, random_store
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown, spawn
 from tests.unit.core.datadir.helpers import backup_bytes
 

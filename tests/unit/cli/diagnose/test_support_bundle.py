@@ -1,4 +1,4 @@
-"""The parts of a support bundle. tests/integration/test_doctor.py searches a whole one for secrets.
+"""The parts of a support bundle. tests/integration/cli/test_doctor.py searches a whole one for secrets.
 
 ``tap.says`` sets the response of a server to a method.
 """

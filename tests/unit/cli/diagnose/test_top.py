@@ -1,4 +1,4 @@
-"""``top`` without a terminal. With one, it is part of tests/integration/test_command_line.py.
+"""``top`` without a terminal. With one, it is part of tests/integration/cli/test_command_line.py.
 
 ``shown`` runs a command and returns its JSON output.
 """

@@ -22,8 +22,8 @@ from paxos_rsm.client.coordination.hold_machine import Action, Event, HoldMachin
 from paxos_rsm.client.coordination.lock_state import LockState
 from paxos_rsm.client.coordination.owners import HoldCaller, _lineage, this_caller
 from paxos_rsm.locking.admission import FIRST, Admission
-from tests.forms import short_or_long
-from tests.mutants.mutant import Edit, source_of
+from tests.campaigns.mutants.mutant import Edit, source_of
+from tests.support.forms import short_or_long
 
 ENTRIES = (Action.ENTER, Action.ENTER_IF_FREE)
 WRITES = (*ENTRIES, Action.REMOVE)

@@ -1,4 +1,4 @@
-"""Which clusters a client follows. integration/test_restored_cluster.py has real restores."""
+"""Which clusters a client follows. integration/storage/test_restored_cluster.py has real restores."""
 
 import pytest
 

@@ -12,7 +12,7 @@ from paxos_rsm.client.transport import survey
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning
 from paxos_rsm.lab.engine.loop import here
-from tests.forms import long_only
+from tests.support.forms import long_only
 from tests.unit.lab.world.worlds import play
 
 

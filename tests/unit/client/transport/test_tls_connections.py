@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument, Tls, Unavailable
 from paxos_rsm.util.tls.certificates import issue
-from tests.certificates import EXPIRED_DAYS, HOSTS
+from tests.support.certificates import EXPIRED_DAYS, HOSTS
 from tests.unit.client.calls import LONG_S
 
 

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from paxos_rsm.core.api.signed_tokens import SignedTokens, signed_tokens
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.wire.codes import StatusError
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 
 SECRET = b"a secret of more than sixty-four bytes, which is what HS512 asks for: 0123456789"
 

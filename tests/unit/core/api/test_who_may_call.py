@@ -22,7 +22,7 @@ from paxos_rsm.machines.kv.access import PERMISSION_DENIED, USER_EMPTY, USER_NOT
 from paxos_rsm.server.app import Server
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 
 MANUAL = Path(__file__).parents[4] / "docs/operate/users.md"
 REFUSALS = [each.message for each in (USER_EMPTY, USER_NOT_FOUND, PERMISSION_DENIED)]

@@ -20,8 +20,8 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, ConfigChange, Noop
 from paxos_rsm.errors import ConfigError, UnknownEntry
-from tests.fuzz import values
-from tests.raised import raised
+from tests.campaigns.fuzz import values
+from tests.support.raised import raised
 
 MEMBERS = tuple(Member(100 + i, i, f"n{i}", f"http://127.0.0.1:{2380 + i}") for i in (1, 2, 3))
 

@@ -14,7 +14,7 @@ from paxos_rsm.core.codec.frames import (
 )
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.frames import BadFrame, Expire, Frame, RegisterSession
-from tests.fuzz import values
+from tests.campaigns.fuzz import values
 
 
 def test_what_is_encoded_decodes_to_the_same():

@@ -44,7 +44,7 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX, check
 from paxos_rsm.util.varint import length_delimited
-from tests.fuzz import values
+from tests.campaigns.fuzz import values
 
 
 def by_protobuf(data):

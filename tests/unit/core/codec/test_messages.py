@@ -11,8 +11,8 @@ from paxos_rsm.core.paxos.messages import Accept, Accepted, Heartbeat, ReadReque
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Batch
 from paxos_rsm.errors import UnknownEntry
 from paxos_rsm.util.varint import length_delimited
-from tests.fuzz import values
-from tests.raised import raised
+from tests.campaigns.fuzz import values
+from tests.support.raised import raised
 
 BALLOT = pb.Ballot(round=3, node=7)
 NOOP = pb.Entry(kind=pb.ENTRY_KIND_NOOP)

@@ -19,9 +19,9 @@ from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import CompareTarget, DeleteRange, KvCompare, Put, Range, Txn
 from paxos_rsm.machines.kv.validation import LOCK_OPS, TXN_OPS_MAX, check
 from paxos_rsm.util.varint import length_delimited, tag, varint
-from tests.forms import short_or_long
-from tests.fuzz.mutate import mutated
+from tests.campaigns.fuzz.mutate import mutated
 from tests.stage import simulated
+from tests.support.forms import short_or_long
 
 TXN = pb.KvCommand.TXN_FIELD_NUMBER
 AT = Position(9, 0)

@@ -14,7 +14,7 @@ from paxos_rsm.core.datadir.snapshot_files import SnapshotStore, snapshot_slot
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import DiskFull, InvariantViolation, LogIOError, SnapshotDamaged
 from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.datadir.helpers import snapshot_bytes, snapshot_meta, state, take
 
 DIRECTORY = "/snapshots"

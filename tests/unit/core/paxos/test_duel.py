@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.paxos.delays import DelayedCluster, T
 
 BALLOTS_MAX = 10

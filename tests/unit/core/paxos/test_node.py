@@ -15,7 +15,7 @@ from paxos_rsm.core.paxos.messages import Accept, Decide, Forward, Heartbeat, He
 from paxos_rsm.core.paxos.node import FORWARD_FRAMES_MAX, Node
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, ConfigChange, Noop
 from paxos_rsm.errors import InvariantViolation
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.paxos.fuzz import play
 from tests.unit.core.paxos.harness import SETTINGS, Cluster, batch, led, members
 

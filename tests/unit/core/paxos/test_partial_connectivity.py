@@ -6,7 +6,7 @@ that was proposed after the links were cut.
 
 import pytest
 
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.paxos.delays import DelayedCluster, T
 
 DELAY_MAX = T // 4

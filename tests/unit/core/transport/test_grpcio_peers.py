@@ -21,7 +21,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, RpcError, StatusCode, TlsMismatch
-from tests.certificates import Authority
+from tests.support.certificates import Authority
 from tests.unit.core.transport.helpers import free_ports, hello_of, make_peer, start, until
 from tests.unit.core.transport.test_peer_tls import N1, N2, at, hellos, proof
 

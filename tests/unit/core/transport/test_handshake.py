@@ -25,7 +25,7 @@ from paxos_rsm.core.transport.handshake import (
     refusal_from_pb,
     refusal_to_pb,
 )
-from tests.forms import for_each
+from tests.support.forms import for_each
 from tests.unit.core.transport.helpers import configuration_of, hello_of, restarted, wiped
 
 ME, N2, N3 = hello_of(1), hello_of(2), hello_of(3)

@@ -26,7 +26,7 @@ from paxos_rsm.core.transport.peer_frames import (
     encode_reply,
     pack,
 )
-from tests.fuzz import values
+from tests.campaigns.fuzz import values
 from tests.unit.core.transport.helpers import hello_of
 
 LARGE = Accept(Ballot(1, 1), 1, Batch(bytes(range(256)) * 40), 0)

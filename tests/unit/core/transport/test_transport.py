@@ -27,7 +27,7 @@ from paxos_rsm.core.transport.handshake import LEVEL, RefusalReason
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.peer_frames import pack
 from paxos_rsm.errors import ConfigError
-from tests.network import refuse_binds
+from tests.support.network import refuse_binds
 from tests.unit.core.transport.helpers import (
     close,
     configuration_of,

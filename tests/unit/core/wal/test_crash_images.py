@@ -8,7 +8,7 @@ import pytest
 from paxos_rsm.core.paxos.ready import WriteCompacted
 from paxos_rsm.core.paxos.types import NO_BALLOT
 from paxos_rsm.core.wal import segments, start
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.wal import crash_images
 
 IMAGES = int(os.environ.get("CRASH_IMAGES", short_or_long(1_800, 10_000)))

@@ -26,7 +26,7 @@ from paxos_rsm.core.wal.log_records import RecordFormat, Row
 from paxos_rsm.core.wal.recovery import read_log
 from paxos_rsm.errors import IdentityMismatch, LogDamaged, LogIOError
 from paxos_rsm.lab.engine.memory import CrashMode
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.datadir.helpers import (
     FIRST,
     LOG,

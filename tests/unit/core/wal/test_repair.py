@@ -24,7 +24,7 @@ from paxos_rsm.core.wal.headers import RECORDS_START, segment_name
 from paxos_rsm.core.wal.recovery import read_log
 from paxos_rsm.errors import LogDamaged
 from paxos_rsm.lab.engine.memory import CrashMode
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.core.datadir.helpers import (
     FIRST,
     LOG,

@@ -21,7 +21,7 @@ from paxos_rsm.core.wal.log_records import PAYLOAD_BYTES_MAX
 from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN, SegmentLog
 from paxos_rsm.errors import DiskFull, InvariantViolation, LogDamaged, LogIOError
 from paxos_rsm.lab.engine.memory import CrashMode
-from tests.forms import for_each
+from tests.support.forms import for_each
 from tests.unit.core.datadir.helpers import LOG, accepted, disk, new_log, open_log, replayed
 
 

@@ -16,8 +16,8 @@ from paxos_rsm.etcd.files.bbolt import (
     Writer,
     is_database,
 )
-from tests.databases import opened
-from tests.forms import short_or_long
+from tests.support.databases import opened
+from tests.support.forms import short_or_long
 
 
 def written(buckets, batch=lambda: 100):

@@ -12,7 +12,7 @@ from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, is_etcd_backup, 
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, Put, Range
-from tests.databases import database_of
+from tests.support.databases import database_of
 from tests.unit.etcd.files.test_etcd_database import database, deleted, version, written
 
 

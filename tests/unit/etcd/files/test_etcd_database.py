@@ -13,8 +13,8 @@ from paxos_rsm.machines.kv.access import User
 from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
-from tests.databases import content, database_of, opened, random_store, store_in
-from tests.forms import short_or_long
+from tests.support.databases import content, database_of, opened, random_store, store_in
+from tests.support.forms import short_or_long
 from tests.unit.machines.kv.invariants import require_invariants
 
 

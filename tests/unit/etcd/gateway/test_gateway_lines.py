@@ -8,7 +8,7 @@ from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.etcd.gateway import gateway_lines
 from paxos_rsm.etcd.gateway.gateway_calls import message_of, to_json
 from paxos_rsm.machines.kv.types import Put
-from tests.fuzz.values import blob, number
+from tests.campaigns.fuzz.values import blob, number
 from tests.stage import simulated
 from tests.unit.etcd.gateway.test_gateway_http import b64, gateway
 

@@ -13,7 +13,7 @@ import pytest
 from paxos_rsm.etcd.watch.watch_hub import HubWatch, KeyEvent, WatchGate, WatchHub
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.etcd.watch.test_watch_hub import Store, settled
 
 KEYS = [b"a", b"ab", b"b", b"ba"]

@@ -9,7 +9,7 @@ from paxos_rsm.etcd.response_headers import Headers
 from paxos_rsm.etcd.watch.watch_hub import KeyEvent, RevisionEvents
 from paxos_rsm.etcd.watch.watch_responses import WatchResponses, encoded
 from paxos_rsm.machines.kv.records import VERSION
-from tests.fuzz.values import blob, number
+from tests.campaigns.fuzz.values import blob, number
 
 CASES = 200
 

@@ -1,4 +1,4 @@
-"""Parts of a run. tests/integration/test_chaos.py has whole runs with real servers."""
+"""Parts of a run. tests/integration/cli/test_chaos.py has whole runs with real servers."""
 
 import tempfile
 

@@ -21,7 +21,7 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 
 
 def test_the_machine_and_the_reference_agree_on_random_commands():

@@ -14,7 +14,7 @@ from paxos_rsm.lab.engine.runner import cores, results
 from paxos_rsm.lab.sim.member_run import QUIET, MemberRun
 from paxos_rsm.lab.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
 from paxos_rsm.lab.sim.simulation import Simulation
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 
 
 @contextmanager

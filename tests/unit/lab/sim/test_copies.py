@@ -1,9 +1,9 @@
-"""The simulator's copies of disks. tests/mutants/catalogue/copies.py has the bugs that they must show."""
+"""The simulator's copies of disks. tests/campaigns/mutants/catalogue/copies.py has the bugs that they must show."""
 
 from collections import Counter
 
 from paxos_rsm.lab.sim.simulation import run_seed
-from tests.forms import long_only
+from tests.support.forms import long_only
 from tests.unit.lab.sim.helpers import quiet
 
 

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.core.paxos.configuration_changes import AddMember
 from paxos_rsm.lab.sim.host import INITIAL
 from paxos_rsm.lab.sim.simulation import Simulation
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.lab.sim.helpers import broken, busy, busy_follower, is_whole, play, quiet, until
 
 SEEDS = pytest.mark.parametrize("seed", range(1, short_or_long(2, 40)))

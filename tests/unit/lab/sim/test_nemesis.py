@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
 from paxos_rsm.lab.sim.simulation import Simulation
-from tests.forms import LONG, short_or_long
+from tests.support.forms import LONG, short_or_long
 from tests.unit.lab.sim.helpers import quiet
 
 LINK_FAULTS = ("isolate", "one-way", "partition", "ragged", "quorum-loss", "chain", "constrained", "coup")

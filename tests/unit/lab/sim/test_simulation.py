@@ -15,7 +15,7 @@ from paxos_rsm.lab.sim import simulation as simulation_module
 from paxos_rsm.lab.sim.nemesis import SimNemesis
 from paxos_rsm.lab.sim.scenario import ELECTION_TICKS
 from paxos_rsm.lab.sim.simulation import HEAL_ELECTIONS, Simulation, run_seed
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.lab.sim.helpers import is_whole, quiet, until
 
 ROOT = Path(__file__).resolve().parents[4]

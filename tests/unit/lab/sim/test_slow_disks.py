@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.lab.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.lab.sim.helpers import answered, busy, the_leader, until
 
 TIMEOUT_UNITS = ELECTION_TICKS * TICK_UNITS

@@ -4,7 +4,7 @@ import random
 
 from paxos_rsm.lab.engine.memory import CrashMode
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
-from tests.mutants.__main__ import Plan, hunt
+from tests.campaigns.mutants.__main__ import Plan, hunt
 from tests.unit.lab.world.worlds import failure_of
 
 

@@ -8,7 +8,7 @@ from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.txn import execute_txn
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Range, Txn
 from paxos_rsm.util.key_ranges import ALL_FROM
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.machines.kv.invariants import require_invariants
 
 KEYS = [b"%d" % number for number in range(12)]

@@ -1,4 +1,7 @@
-"""What leases may be granted, and their place in digests and snapshots. The model shows their use (tests/model)."""
+"""What leases may be granted, and their place in digests and snapshots.
+
+The model shows their use (tests/campaigns/model).
+"""
 
 import pytest
 
@@ -17,7 +20,7 @@ from paxos_rsm.machines.kv.types import (
     LeaseRevoke,
     Put,
 )
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 def test_a_lease_is_granted_once_and_with_a_time_of_at_least_two_seconds(machine):

@@ -1,6 +1,6 @@
 """The store as a state machine: bad commands and queries, and damaged snapshots.
 
-tests/model compares all answers and snapshots with a simple model.
+tests/campaigns/model compares all answers and snapshots with a simple model.
 """
 
 from zlib import crc32

@@ -11,7 +11,7 @@ from paxos_rsm.machines.kv.selection import selected
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Range, SortOrder, SortTarget
 from paxos_rsm.util.key_ranges import ALL_FROM
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.machines.kv.invariants import require_invariants
 
 ASCEND, DESCEND = SortOrder.ASCEND, SortOrder.DESCEND

@@ -1,4 +1,7 @@
-"""Sorting, filters, reads of old revisions, and invalid records. tests/model covers the rest of etcd's rules."""
+"""Sorting, filters, reads of old revisions, and invalid records.
+
+tests/campaigns/model covers the rest of etcd's rules.
+"""
 
 import random
 

@@ -27,7 +27,7 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.machines.slices import SliceReader
 from paxos_rsm.util.key_ranges import ALL_FROM
-from tests.databases import SERVER
+from tests.support.databases import SERVER
 from tests.unit.machines.kv.invariants import require_invariants
 
 BASE = [(b"b", 2, 3, 1, b"1", 0), (b"a", 2, 4, 2, b"2", 7)]

@@ -1,4 +1,4 @@
-"""The revision of a transaction, and its refusal. The model covers the rest (tests/model)."""
+"""The revision of a transaction, and its refusal. The model covers the rest (tests/campaigns/model)."""
 
 import pytest
 

@@ -23,7 +23,7 @@ from paxos_rsm.objects.codec.records import ROWS_MIN
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.operations import DUMP, load_calls
 from paxos_rsm.objects.methods import RETURNED
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.codec.drawn_types import Box, Colour, Flight, T
 from tests.unit.objects.rounds import call, execute, with_effects
 

@@ -1,6 +1,6 @@
 """Servers with different versions of a class agree after each entry of the log, whatever is installed and restarted.
 
-This runs only the state machines, thousands of times faster than ``tests/campaigns/upgrades.py``.
+This runs only the state machines, thousands of times faster than ``tests/campaigns/programs/upgrades.py``.
 """
 
 import re
@@ -12,8 +12,8 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
-from tests.campaigns.class_versions import REFUSED, REFUSED_TYPES, draw_versions
-from tests.forms import short_or_long
+from tests.campaigns.programs.class_versions import REFUSED, REFUSED_TYPES, draw_versions
+from tests.support.forms import short_or_long
 from tests.unit.objects.rounds import EffectMember, as_released
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly_long_form]

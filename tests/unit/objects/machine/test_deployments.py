@@ -13,7 +13,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.executor import Job, Speculation
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.raised import raised
+from tests.support.raised import raised
 
 SHOP = """
 import attrs, enum, pydantic, uuid

@@ -30,7 +30,7 @@ from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.lookalikes import LikeDeque, _LikeSequence
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.contract import Breach, EffectCheck
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects import record_programs
 from tests.unit.objects.machine import test_plain_twin
 from tests.unit.objects.places import AT, restored

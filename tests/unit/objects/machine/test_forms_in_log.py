@@ -8,7 +8,7 @@ from paxos_rsm.objects import Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.campaigns.class_versions import SAFE, UNION, made
+from tests.campaigns.programs.class_versions import SAFE, UNION, made
 from tests.unit.objects.rounds import AT, begun, call, effects_of, execute, proposal, time_out
 
 OLD = made(UNION)

@@ -20,7 +20,7 @@ from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.raised import raised
+from tests.support.raised import raised
 
 AT = Position(1, 0)
 

@@ -17,7 +17,7 @@ from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects import Events, Packing, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.forms import short_or_long
+from tests.support.forms import short_or_long
 from tests.unit.machines.helpers import Member
 from tests.unit.objects.rounds import OldDrawnCalls
 

@@ -8,7 +8,7 @@ import pytest
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.recipes import queue
-from tests.campaigns.class_versions import FIRST, REFUSED, SAFE, made
+from tests.campaigns.programs.class_versions import FIRST, REFUSED, SAFE, made
 
 
 def form_of(parts):

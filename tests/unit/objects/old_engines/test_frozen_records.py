@@ -20,7 +20,7 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.replay.old_shapes import old_shape
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import Journal
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.places import AT, call, shape_of
 from tests.unit.objects.rounds import begun, recorded
 

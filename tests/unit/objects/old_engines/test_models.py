@@ -11,7 +11,7 @@ from paxos_rsm.objects import Leased, Replicated, command
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.machine.test_variants import begin_form, restarted
 from tests.unit.objects.places import AT, call, lenient
 from tests.unit.objects.rounds import as_released

@@ -12,7 +12,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.stored_object import FORMED
-from tests.campaigns.class_versions import SAFE, UNION, made
+from tests.campaigns.programs.class_versions import SAFE, UNION, made
 from tests.unit.objects.rounds import AT, as_released, begun, call, proposal
 
 OLD = made(UNION)

@@ -10,7 +10,7 @@ from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.machine.test_variants import AT, LOCAL, Diary, begin_form, call, restarted
 
 FAILING = ("count", "push", "dump", "pay")

@@ -11,7 +11,7 @@ import pytest
 from paxos_rsm.errors import CommandFailed, MachineFailed, UnreadableResult
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.objects.places import lenient
 from tests.unit.objects.rounds import as_released, begun, call

@@ -6,7 +6,7 @@ from typing import ClassVar, Generic, TypeVar
 import pytest
 
 from paxos_rsm.objects.codec.annotations import attributes_of, signature_of
-from tests.raised import raised
+from tests.support.raised import raised
 
 T = TypeVar("T")
 

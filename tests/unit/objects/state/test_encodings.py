@@ -15,8 +15,8 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
-from tests.forms import long_only
-from tests.raised import raised
+from tests.support.forms import long_only
+from tests.support.raised import raised
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm.objects import Events, Replicated, command
 from paxos_rsm.objects.definition import definition_of
-from tests.raised import raised
+from tests.support.raised import raised
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.operations import DUMP, load_calls
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.stack import retry_on_overflow
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.places import AT, call, restored, shape_of
 from tests.unit.objects.record_programs import OPERATIONS, Jobs, PlainJobs, has_alias, programs
 from tests.unit.objects.rounds import begun, execute, recorded, with_effects

@@ -15,7 +15,7 @@ from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.objects import Events, Replicated, command, query
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing.drawn_calls import DrawnCalls
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.machine.test_variants import begin_form, restarted
 from tests.unit.objects.places import AT, call, shape_of
 

@@ -7,7 +7,7 @@ import pytest
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects import Replicated, command
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.rounds import call, with_effects
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import encoder_of, pieces
-from tests.raised import raised
+from tests.support.raised import raised
 from tests.unit.objects.codec.drawn_types import T
 from tests.unit.objects.places import shape_of
 

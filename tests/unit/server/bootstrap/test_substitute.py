@@ -1,4 +1,7 @@
-"""Which directories a server sets aside for a substitute. tests/integration/test_replacing.py has the whole story."""
+"""Which directories a server sets aside for a substitute.
+
+tests/integration/cluster/test_replacing.py has the whole story.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What servers tell a scraper. tests/integration/test_prometheus.py has the view of Prometheus."""
+"""What servers tell a scraper. tests/integration/monitoring/test_prometheus.py has the view of Prometheus."""
 
 import asyncio
 

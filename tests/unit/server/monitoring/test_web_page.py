@@ -1,4 +1,4 @@
-"""The files of the web page. tests/integration/test_web_page.py shows them in a browser."""
+"""The files of the web page. tests/integration/monitoring/test_web_page.py shows them in a browser."""
 
 import re
 

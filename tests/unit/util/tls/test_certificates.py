@@ -8,8 +8,8 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util.tls.certificates import issue
 from paxos_rsm.util.tls.tls import names_of, own_certificate
-from tests.certificates import Authority
-from tests.raised import raised
+from tests.support.certificates import Authority
+from tests.support.raised import raised
 
 
 def test_an_existing_ca_is_reused_and_its_key_is_private(tmp_path):

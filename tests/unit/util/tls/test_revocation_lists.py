@@ -8,8 +8,8 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util.tls.tls import Tls, revocation_lists
-from tests.certificates import Authority
-from tests.raised import raised
+from tests.support.certificates import Authority
+from tests.support.raised import raised
 
 
 def chain(*files):

@@ -16,8 +16,8 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util.tls.certificates import make_self_signed
 from paxos_rsm.util.tls.tls import Tls, common_name, covers, names_of, own_certificate
-from tests.certificates import EXPIRED_DAYS, Authority
-from tests.raised import raised
+from tests.support.certificates import EXPIRED_DAYS, Authority
+from tests.support.raised import raised
 
 
 async def connect(server, client, host="127.0.0.1"):

@@ -1,0 +1,78 @@
+"""Bugs in the command line."""
+
+from tests.campaigns.mutants.mutant import Mutant
+
+COMMANDS = (
+    Mutant(
+        name="backup-keeps-the-oldest",
+        at="cli.admin.backup:_superseded_by",
+        old=", reverse=True",
+        new="",
+        rule="backup --keep keeps the newest files",
+        why="the newest of the earlier backups are removed",
+        tests=("tests/unit/cli/admin/test_backup.py::test_old_backups_are_removed_after_a_new_one_is_saved",),
+        fast=True,
+    ),
+    Mutant(
+        name="second-backup-keeps-the-tail-of-the-first",
+        at="cli.files:OutputFile.start_again",
+        old="self._file.truncate()",
+        new="pass",
+        rule="a saved backup can be restored",
+        why="after a failover, the rest of a longer, broken transfer stays in the file",
+        tests=(
+            "tests/unit/cli/admin/test_snapshot.py::test_nothing_remains_of_a_longer_backup_that_broke_off",
+        ),
+        fast=True,
+    ),
+    Mutant(
+        name="command-outlives-its-lock",
+        at="cli.data.lock:_run_holding",
+        old="held.guard(run_command(command, environment, held.lease, grace_s))",
+        new="run_command(command, environment, held.lease, grace_s)",
+        rule="a lock has one holder",
+        why="the command of `lock` continues after the lock is lost",
+        tests=("tests/unit/cli/data/test_lock.py::test_losing_the_lock_ends_the_command_with_one_message",),
+        fast=True,
+    ),
+    Mutant(
+        name="txn-reads-a-lease-as-decimal",
+        at="cli.data.txn:parse_compare",
+        old='16 if target == "LEASE" else 10',
+        new="10",
+        rule="lease IDs are hexadecimal",
+        why="a comparison refuses or misreads the ID that `lease grant` has printed",
+        tests=("tests/unit/cli/data/test_txn.py::test_comparisons_are_parsed",),
+        fast=True,
+    ),
+    Mutant(
+        name="added-learner-becomes-a-voter",
+        at="cli.admin.member:add",
+        old="peer_urls, learner, settings",
+        new="peer_urls, False, settings",
+        rule="a learner votes only after its promotion",
+        why="`member add` ignores --learner",
+        tests=("tests/unit/cli/admin/test_member.py::test_add_prints_what_to_start_the_server_with",),
+        fast=True,
+    ),
+    Mutant(
+        name="mirror-stops-before-the-last-change",
+        at="cli.mirror.mirroring:_Mirror.run",
+        old="not end.done() or self._revision < end.result()",
+        new="not end.done()",
+        rule="a mirror copies every acknowledged write",
+        why="a mirror that is told to stop drops the changes that it has not copied yet",
+        tests=("tests/unit/cli/mirror/test_mirror_writer.py::test_requests_of_the_largest_size_are_copied",),
+        fast=True,
+    ),
+    Mutant(
+        name="failed-snapshot-exits-with-zero",
+        at="cli.admin.snapshot:take",
+        old="raise failed",
+        new='click.echo(f"Error: {failed.message}", err=True)',
+        rule="a command that fails exits with an error",
+        why="`snapshot take` prints that a server has failed, but a script sees success",
+        tests=("tests/unit/cli/admin/test_snapshot.py::test_take_asks_every_server_and_fails_if_one_does",),
+        fast=True,
+    ),
+)

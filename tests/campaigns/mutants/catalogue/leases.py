@@ -1,0 +1,193 @@
+"""Leases and their timers (docs/adr/0009 and 0018)."""
+
+from tests.campaigns.mutants.mutant import Edit, Mutant
+
+LEASES = (
+    Mutant(
+        name="time-out-that-a-renewal-has-overtaken",
+        at="machines.kv.machine:KeyValueMachine.time_out",
+        old="and lease.armed == armed",
+        new="",
+        rule="a renewed lease lives",
+        why="a lease expires although it was renewed after its expiry was proposed",
+    ),
+    Mutant(
+        name="time-out-that-a-renewal-of-an-object-has-overtaken",
+        at="objects.machine.object_machine:ObjectMachine._is_due",
+        old="and timeout.armed == self._arming(timer)",
+        new="",
+        rule="a renewed lease lives",
+        why="a lease of an object expires although it was renewed after its expiry was proposed",
+        tests=(
+            "tests/unit/objects/test_leasing.py::test_a_late_time_out_does_not_end_a_lease_that_was_renewed",
+        ),
+    ),
+    Mutant(
+        name="armings-numbered-by-lease",
+        at="machines.kv.leases:Leases._arm",
+        old="lease.armed = self.armings",
+        new="lease.armed += 1",
+        rule="a renewed lease lives",
+        why="the time-out of an old lease ends a new one with the same id",
+    ),
+    Mutant(
+        name="keep-alive-that-does-not-count",
+        at="core.replica.timers:Timers._arm",
+        old="timer.armed, self.ticks.now",
+        new="timer.armed, watched.since or self.ticks.now",
+        also=(Edit("core.replica.timers:Timers.tick", "restarted.since = self.ticks.now", "pass"),),
+        rule="a lease is never early",
+        why="the leader counts from the first arming of a lease, however often it was renewed",
+    ),
+    Mutant(
+        name="lease-shorter-than-granted",
+        at="core.replica.timers:Timers._due",
+        old="self._leader_since) + watched.ticks + SPARE_TICKS",
+        new="self._leader_since) + watched.ticks // 2",
+        rule="a lease is never early",
+        why="a lease expires after half of its time",
+    ),
+    Mutant(
+        name="timer-that-starts-again-with-each-leader",
+        at="core.replica.timers:Timers._due",
+        old="if once is None:",
+        new="if once is None or once.duration_ms is not None:",
+        rule="a timer that is never renewed runs on",
+        why="each change of the leader delays the calls of objects",
+        tests=(
+            "tests/unit/core/replica/test_timers.py::test_a_new_leader_does_not_restart_a_one_shot_timer",
+        ),
+    ),
+    Mutant(
+        name="moment-without-its-time",
+        at="objects.machine.object_machine:ObjectMachine._is_due",
+        old="and not self._is_early(timer)",
+        new="",
+        rule="a command sees the time for which it was called",
+        why="if a change of the leader has lost the time before a time-out, the command sees an earlier one",
+        tests=(
+            "tests/unit/objects/machine/test_object_machine.py::test_a_timer_for_a_point_in_time_waits_for_the_cluster_clock",
+        ),
+    ),
+    Mutant(
+        name="followers-forget-the-timers",
+        at="core.replica.timers:Timers._take_armed",
+        old="self._arm(timer)",
+        new="""
+            if self._has_led:
+                self._arm(timer)
+        """,
+        rule="a lease ends",
+        why="a new leader does not expire the leases that were granted before",
+    ),
+    Mutant(
+        name="time-out-proposed-once",
+        at="core.replica.timers:Timers.tick",
+        old="ticks_now + self._repeat_ticks",
+        new="ticks_now + (1 << 40)",
+        rule="a lease ends",
+        why="if the proposal of its expiry is lost or void, a lease never expires",
+    ),
+    Mutant(
+        name="renewal-without-a-poll",
+        at="core.replica.timer_requests:TimerRequests._serve",
+        old="self._reads.add(confirmed)",
+        new="confirmed(self._machine.applied_slot)",
+        rule="a renewed lease lives",
+        why="a leader that was replaced acknowledges the renewal of a lease that has expired",
+        tests=(
+            "tests/unit/core/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
+        ),
+    ),
+    Mutant(
+        name="renewal-confirmed-by-the-next-leader",
+        at="core.replica.timer_requests:TimerRequests._serve.confirmed",
+        old="or not proposer.leading or proposer.ballot != ballot",
+        new="",
+        rule="a renewed lease lives",
+        why="a leader that was replaced acknowledges a renewal of which its successor does not know",
+        tests=(
+            "tests/unit/core/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
+        ),
+    ),
+    Mutant(
+        name="renewal-after-the-proposal-of-the-expiry",
+        at="core.replica.timers:Timers.tick",
+        old="watched.restartable_in = None",
+        new="pass",
+        rule="a renewed lease lives",
+        why="the leader acknowledges a renewal although its proposal that the lease has expired is being decided",
+        tests=(
+            "tests/unit/core/replica/test_timers.py::test_a_timer_whose_timeout_was_proposed_is_not_restarted_until_it_is_armed_again",
+        ),
+    ),
+    Mutant(
+        name="renewal-of-an-arming-of-an-earlier-leader",
+        at="core.replica.timers:Timers.restart",
+        old="or watched.restartable_in != ballot",
+        new="",
+        rule="a renewed lease lives",
+        why="an expiry that an earlier leader has proposed is decided after the renewal",
+        world=(("coup", 0.1),),
+    ),
+    Mutant(
+        name="expiry-by-a-leader-that-has-decided-nothing",
+        at="core.replica.replica:Replica.tick",
+        old="and self.machine.applied_slot >= leading.recovery_end",
+        new="",
+        rule="a renewed lease lives",
+        why="a leader that was replaced before it began proposes the expiry of a lease that its successor renews",
+        tests=(
+            "tests/unit/core/replica/test_timer_requests.py::"
+            "test_a_new_leader_lets_no_timer_run_out_before_it_has_decided_an_entry",
+        ),
+    ),
+    Mutant(
+        name="lease-keeps-keys-it-lost",
+        at="machines.kv.store:MultiVersionStore.write",
+        old="if old[LEASE]:",
+        new="if False:",
+        rule="a key belongs to the lease of its newest version",
+        why="a lease deletes a key that was written again without it",
+    ),
+    Mutant(
+        name="put-with-a-lease-that-is-gone",
+        at="machines.kv.store:MultiVersionStore.put",
+        old="if error is not None:",
+        new="""
+            if error is LEASE_NOT_FOUND:
+                lease = 0
+            elif error is not None:
+        """,
+        rule="requested lease not found",
+        why="a put with an expired lease is accepted, and its key is never deleted",
+    ),
+    Mutant(
+        name="revoked-lease-leaves-a-key",
+        at="machines.kv.store:MultiVersionStore.revoke",
+        old="keys := found.keys",
+        new="keys := found.keys[:1]",
+        rule="a lease takes its keys with it",
+        why="a lease that ends deletes only the first of its keys",
+    ),
+    Mutant(
+        name="time-out-for-both-twins",
+        at="core.replica.timers:Timers._timeouts",
+        old="armed += ENDS_LEASE if is_lease else ENDS_OBJECT_TIMER",
+        new="pass",
+        rule="a time-out is never early",
+        why="the timer of an object ends a lease with the same number, and the other way round",
+        tests=(
+            "tests/unit/objects/machine/test_with_objects.py::test_a_lease_and_a_timer_expire_independently_even_if_their_ids_collide",
+        ),
+    ),
+    Mutant(
+        name="sleep-does-not-count",
+        at="locking.kept_alive:KeptAlive.alive",
+        old="steady_s() < self._deadline",
+        new="asyncio.get_running_loop().time() < self._deadline",
+        rule="a holder believes in a lease no longer than the cluster",
+        why="a machine that has slept believes that it still holds its locks",
+        tests=("tests/unit/locking/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
+    ),
+)

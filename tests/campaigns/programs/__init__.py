@@ -1,0 +1,1 @@
+"""The programs that ``make worlds`` runs on simulated clusters."""

@@ -1,0 +1,22 @@
+"""One short world for each of the main services. ``make worlds`` plays all programs, longer and with more seeds."""
+
+import pytest
+
+from tests.campaigns.programs.locks import are_in_order
+from tests.campaigns.worlds import play, told
+
+SEED = 12
+"""Its first fault comes soon after the first election, when the clients are at work."""
+
+
+@pytest.mark.parametrize(
+    "name", ["store", "members", "gateway", "watches", "leases", "locks", "object_leases"]
+)
+def test_what_clients_see_under_faults_is_right(name):
+    failures = play([name], [SEED], work_s=2.5).failures
+    assert not failures, told(failures)
+
+
+def test_an_observer_may_be_told_of_the_same_leader_twice_but_not_of_a_former_one():
+    assert are_in_order([(3, "a"), (3, "a"), (5, "b")])
+    assert not are_in_order([(3, "a"), (5, "b"), (3, "a")])

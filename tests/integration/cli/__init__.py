@@ -1,0 +1,1 @@
+"""The ``paxos-rsm`` command with real servers, signals and terminals."""

@@ -1,0 +1,1 @@
+"""Commands across spawned servers, with killed and paused leaders, restarts and changes of members."""

@@ -1,0 +1,1 @@
+"""The wheel, the containers, and the files in ``deploy/``."""

@@ -1,0 +1,238 @@
+"""The manifest for Kubernetes, and the procedures in docs/operate/containers.md#kubernetes.
+
+There is no Kubernetes here. Processes play the pods, with the settings, names and probes of the manifest. Only hosts,
+ports and paths are replaced by those of this machine. In the long form, each pod has a network namespace, so that also
+hosts and ports are those of the manifest.
+"""
+
+import os
+import re
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from contextlib import closing
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from paxos_rsm.cli.app import cli
+from paxos_rsm.config import OPTIONS
+from paxos_rsm.lab.local.cluster import LocalServer, server_command
+from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.ports import PortHolder
+from tests.integration.conftest import ROOT
+from tests.integration.deployment.namespaces import Network
+from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.support.certificates import HOSTS, Authority
+from tests.support.forms import long_only
+
+pytestmark = pytest.mark.manual
+
+MANIFEST = ROOT / "deploy" / "kubernetes" / "paxos.yaml"
+PORTS = (2379, 2380, 2381)
+
+
+class Pods:
+    """The pods paxos-0 to paxos-3, not running yet."""
+
+    def __init__(self, directory):
+        found = list(yaml.safe_load_all(MANIFEST.read_text()))
+        (self.settings,) = (each["data"] for each in found if each["kind"] == "ConfigMap")
+        (stateful_set,) = (each["spec"] for each in found if each["kind"] == "StatefulSet")
+        pod = stateful_set["template"]["spec"]
+        (self.container,) = pod["containers"]
+        self.user = pod["securityContext"]["runAsUser"]
+        self.names = [f"paxos-{number}" for number in range(stateful_set["replicas"] + 1)]
+        self._directory = directory
+        hosts = "paxos-client", *(f"{name}.paxos" for name in self.names)
+        self._authority = Authority(directory / "tls")
+        self._tls = self._authority.server(hosts=(*HOSTS, *hosts))
+        self._holder = PortHolder()
+        self._ports = {name: dict(zip(PORTS, self._holder.take(3), strict=True)) for name in self.names}
+        self._servers = {name: self._server(name) for name in self.names}
+
+    def __getitem__(self, name):
+        return self._servers[name]
+
+    def _server(self, name, command=None):
+        at = self._ports[name]
+        server = LocalServer(
+            name, at[2379], at[2380], self._directory, command=command, flags=(), environment={}
+        )
+        server.flags = []  # the manifest has all settings
+        return server
+
+    def environment(self, name):
+        """Returns what the container gets at its next start."""
+        given = {each["name"]: each.get("value", name) for each in self.container["env"]}
+        files = {"/tls/tls.crt": self._tls.cert_file, "/tls/tls.key": self._tls.key_file}
+        files |= {"/tls/ca.crt": self._authority.file}
+        files |= {"/var/lib/paxos-rsm": self[name].data_dir}
+        values = {
+            key: value.replace("$(PAXOS_RSM_NAME)", name) for key, value in (self.settings | given).items()
+        }
+        return {key: str(files.get(value, self._here(name, value))) for key, value in values.items()}
+
+    def _here(self, name, value):
+        """Replaces the addresses of pods by those of this machine."""
+        return re.sub(
+            r"(paxos-\d)\.paxos:(\d+)",
+            lambda at: f"127.0.0.1:{self._ports[at[1]][int(at[2])]}",
+            value.replace("0.0.0.0", f"{name}.paxos"),
+        )
+
+    def peer_url(self, name):
+        return self._here(name, f"https://{name}.paxos:2380")
+
+    def start(self, *names):
+        """Starts pods at the same time, and waits until all are ready."""
+        for name in names:
+            self.create(name)
+        for name in names:
+            eventually(lambda name=name: self._is_ready(name), f"readiness of {name}")
+
+    def create(self, name):
+        others = {key: value for key, value in os.environ.items() if not key.startswith("PAXOS_RSM_")}
+        self[name].environment = others | {"PYTHONPATH": str(ROOT)} | self.environment(name)
+        self[name].start()
+
+    def _is_ready(self, name):
+        self[name].raise_if_ended()
+        probe = self.container["readinessProbe"]["httpGet"]
+        return self._answers(self._here(name, f"http://{name}.paxos:{probe['port']}{probe['path']}"))
+
+    def _answers(self, url):
+        try:
+            with urllib.request.urlopen(url, timeout=TIMEOUT_S):
+                return True
+        except (urllib.error.URLError, ConnectionError):
+            return False
+
+    def run(self, name, line):
+        """Runs ``kubectl exec NAME -- paxos-rsm LINE``. Returns the output."""
+        done = CliRunner().invoke(cli, line.split(), env=self.environment(name), prog_name="paxos-rsm")
+        assert done.exit_code == 0, done.stderr
+        return done.stdout
+
+    def close(self):
+        for server in self._servers.values():
+            server.close()
+        self._holder.close()
+
+
+PROGRAM = """
+import itertools, sys, time
+from paxos_rsm import Client, Tls
+
+with Client("https://paxos-client:2379", tls=Tls(*sys.argv[1:]), timeout_s=60) as kv:
+    for number in itertools.count(1):
+        kv.put("written", str(number))
+        print(number, flush=True)
+        time.sleep(0.02)  # the pipe must have room for all lines
+"""
+
+
+class SeparatePods(Pods):
+    """Pods with a network namespace each. As in Kubernetes, a new pod has the old one's name and a new address."""
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        self._network = Network(directory)
+        self._machines = {}
+
+    def _here(self, name, value):
+        return value
+
+    def create(self, name):
+        self._machines[name] = self._network.replace(f"{name}.paxos paxos-client")
+        self._servers[name] = self._server(name, [*self._machines[name].enter, *server_command()])
+        super().create(name)
+
+    def _answers(self, url):
+        ask = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1])"
+        command = [*self._network.switch.enter, sys.executable, "-c", ask, url]
+        return subprocess.run(command, stderr=subprocess.DEVNULL, check=False).returncode == 0
+
+    def run(self, name, line):
+        command = [*self._machines[name].enter, sys.executable, "-m", "paxos_rsm.cli", *line.split()]
+        return subprocess.run(
+            command, env=self[name].environment, stdout=subprocess.PIPE, text=True, check=True
+        ).stdout
+
+    def start_program(self):
+        """Starts a program in a new pod that writes numbers to the store, and prints them afterwards."""
+        app = self._authority.client()
+        files = app.ca_file, app.cert_file, app.key_file
+        command = [*self._network.replace("app").enter, sys.executable, "-c", PROGRAM, *files]
+        environment = os.environ | {"PYTHONPATH": str(ROOT)}
+        return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
+
+    def close(self):
+        super().close()
+        self._network.close()
+
+
+@pytest.fixture
+def pods(tmp_path):
+    """The pods of the manifest as local processes, not started yet."""
+    pods = Pods(tmp_path)
+    yield pods
+    pods.close()
+
+
+@long_only
+@pytest.mark.timeout(600)
+def test_pods_with_addresses_that_change_are_replaced_added_upgraded_and_removed(tmp_path):
+    """Runs the scenario of the next test in network namespaces, while a program writes."""
+    try:
+        separate = SeparatePods(tmp_path)
+    except FaultUnavailable as error:
+        pytest.skip(str(error))
+    with closing(separate) as pods:
+        program = pods.start_program()
+        try:
+            test_pods_are_replaced_added_upgraded_and_removed(pods)
+            assert program.poll() is None, "the program got an error"
+        finally:
+            program.kill()
+            written = program.communicate()[0].split()
+        # The program may have been killed between a put and its print.
+        assert int(pods.run("paxos-0", "get written --print-value-only")) - int(written[-1]) in (0, 1)
+
+
+def test_pods_are_replaced_added_upgraded_and_removed(pods):
+    *first, added = pods.names
+    lost = first[-1]
+    pods.start(*first)
+    pods.run("paxos-0", "put a 1")
+    # From now on, pods with an empty volume join.
+    pods.settings["PAXOS_RSM_INITIAL_CLUSTER_STATE"] = "existing"
+    # A lost volume: the pod is refused until its member is replaced.
+    pods[lost].kill()
+    pods[lost].wipe()
+    pods.create(lost)
+    assert pods[lost].wait(TIMEOUT_S) == 1
+    pods.run("paxos-0", f"member replace {lost}")
+    pods.start(lost)
+    # Scale up.
+    pods.settings["PAXOS_RSM_INITIAL_CLUSTER"] += f",{added}=https://{added}.paxos:2380"
+    pods.run("paxos-0", f"member add {added} --peer-urls {pods.peer_url(added)}")
+    pods.start(added)
+    # A rolling upgrade: the StatefulSet continues when a pod is ready.
+    for name in reversed(pods.names):
+        assert pods[name].terminate(TIMEOUT_S) == 0
+        pods.start(name)
+    assert pods.run(added, "get a --print-value-only") == "1\n"
+    # Scale down.
+    pods.run("paxos-0", f"member remove {added}")
+    assert pods[added].wait(TIMEOUT_S) == 1
+    assert "was removed from the cluster" in pods[added].log()
+
+
+def test_the_manifest_has_known_settings_and_the_user_of_the_image(pods):
+    of_commands = {f"PAXOS_RSM_{name}" for name in ("ENDPOINTS", "CACERT", "CERT", "KEY")}
+    assert pods.environment("paxos-0").keys() <= {option.env for option in OPTIONS} | of_commands
+    assert pods.user == 10001
+    assert "USER 10001:10001" in (ROOT / "deploy/container/Containerfile").read_text()

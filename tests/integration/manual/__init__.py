@@ -1,0 +1,1 @@
+"""The commands and programs of the manual, run as a reader runs them."""

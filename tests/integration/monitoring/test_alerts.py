@@ -1,0 +1,21 @@
+"""The alerts for Prometheus fire when they should."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.manual
+
+RULES = Path(__file__).parents[3] / "deploy" / "prometheus" / "alerts_test.yml"
+
+
+def test_each_alert_fires_and_a_healthy_cluster_is_quiet():
+    promtool = shutil.which("promtool")
+    if promtool is None:
+        pytest.skip("promtool is missing, so the alerts are NOT tested: apt-get install -y prometheus")
+    ended = subprocess.run(
+        [promtool, "test", "rules", str(RULES)], capture_output=True, text=True, check=False
+    )
+    assert ended.returncode == 0, ended.stdout + ended.stderr

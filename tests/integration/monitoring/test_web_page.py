@@ -1,0 +1,493 @@
+"""The web page of a server in a real browser. All tests share one cluster and one browser."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from paxos_rsm import Client, Op
+from paxos_rsm.lab.local.cluster import LocalCluster
+from tests.integration.clients import client_at
+from tests.integration.conftest import NewCluster
+from tests.integration.monitoring.browser import CHROMIUM, Browser
+from tests.integration.waiting import eventually
+
+pytestmark = [
+    pytest.mark.skipif(
+        CHROMIUM is None, reason="NOT TESTED: there is no chromium (Debian: apt install chromium)"
+    ),
+    pytest.mark.nightly,
+    pytest.mark.browser,
+]
+
+
+class Stage:
+    """A cluster, a browser that shows the page of a follower, and a client of that follower."""
+
+    def __init__(self, cluster: LocalCluster, browser: Browser) -> None:
+        self.cluster = cluster
+        self.browser = browser
+        self.asked = next(server for server in cluster if server.name != cluster.leader())
+        self.kv: Client = client_at(self.asked.endpoint)
+
+    def open(self, view: str = "") -> None:
+        """Loads a view of the page afresh."""
+        self.browser.open("about:blank")  # forgets what the last story has left on the page
+        self.browser.open(f"http://{self.asked.endpoint}/#/{view}")
+
+    def shows(self, text: str, selector: str = "body") -> None:
+        """Waits until the element with this selector contains the text."""
+        eventually(lambda: text in self.browser.text(selector), f"{text!r} on the page")
+
+
+@pytest.fixture(scope="module")
+def stage(new_shared_cluster: NewCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    """Three servers with a folder of counters, and a browser."""
+    cluster = new_shared_cluster(objects={"ids/": "paxos_rsm.recipes:Counter"})
+    cluster.start()
+    cluster.wait_for_leader()
+    with Browser(tmp_path_factory.mktemp("profile")) as browser:
+        stage = Stage(cluster, browser)
+        yield stage
+        stage.kv.close()
+
+
+def test_the_page_says_that_the_leader_is_gone_and_recovers(stage: Stage) -> None:
+    stage.open()
+    stage.shows("1 server may fail without an interruption.", "#verdict")
+    stage.shows("All servers hear each other.", "#servers")
+    leader = stage.cluster.leader()
+    assert leader is not None
+    stage.cluster[leader].kill()
+    stage.shows(f"{leader} does not answer; the others work", "h1")
+    stage.shows("If one more server fails, nothing can be written.", "#verdict")
+    stage.cluster[leader].start()
+    stage.shows("1 server may fail without an interruption.", "#verdict")
+
+    # The arrow keys move back in time through the plots.
+    stage.browser.run("document.querySelector('#plots [tabindex]').focus()")
+    stage.browser.press("ArrowLeft")
+    stage.browser.press("ArrowLeft")
+    assert stage.browser.text("#plots h2") == "Last ten minutes 10 s ago"
+    assert not stage.browser.complaints
+
+
+def test_the_page_lists_the_objects(stage: Stage) -> None:
+    stage.open()
+    stage.shows("ids/\npaxos_rsm.recipes.data:Counter\n0 objects, about 0", "#objects")
+
+
+def test_the_page_says_who_holds_a_lock_and_who_waits(stage: Stage) -> None:
+    stage.open()
+    holder, waiter = stage.kv.election("jobs/nightly"), stage.kv.election("jobs/nightly")
+    holder.campaign("worker-7")
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(waiter.campaign, "<b>worker-2</b>")
+        stage.shows("1 other waits: <b>worker-2</b>", "#queues")
+        stage.shows("1 client waits for jobs/nightly, held by worker-7.", "#verdict")
+        assert "jobs/nightly\nheld by worker-7" in stage.browser.text("#queues")
+        holder.resign()
+        waiting.result()
+    stage.shows("held by <b>worker-2</b>", "#queues")
+    waiter.resign()
+    stage.shows("No lock is held.", "#queues")
+
+
+def test_the_page_names_the_owners_of_locks_and_semaphores_and_the_members_of_groups(stage: Stage) -> None:
+    stage.open()
+    kv = stage.kv
+    with ThreadPoolExecutor(1) as pool, kv.group("workers", "w1"), kv.group("workers", "w2"):
+        with (
+            kv.lock("report", owner=b"<img src=x>\0\xff"),
+            kv.semaphore("exports", 2, owner="a"),
+            kv.semaphore("exports", 2, owner="b"),
+        ):
+            third = pool.submit(kv.semaphore("exports", 2, owner="c")(lambda: None))
+            stage.shows("1 client waits for exports, held by a (limit 2) and 1 other.", "#verdict")
+            stage.shows("held by 2: a (limit 2), b (limit 2)", "#queues")
+            stage.shows("1 other waits: c (limit 2)", "#queues")
+            stage.shows(r"held by <img src=x>\x00\xff", "#queues")
+            stage.shows("2 members: w1=, w2=", "#queues")
+        third.result()
+    assert not stage.browser.complaints
+
+
+def test_a_full_disk_is_the_headline_and_costs_a_vote(stage: Stage) -> None:
+    """Calls the page's ``verdict`` function with made-up overviews."""
+    stage.open()
+    servers = [{"status": {"name": name, "leader": "n1"}, "spare_voters": 1} for name in ("n1", "n2", "n3")]
+    overview = {"asked": "n1", "servers": servers, "problems": []}
+    sum_up = "const { verdict } = await import('/ui/verdict.js'); return verdict($0)"
+    assert stage.browser.run(sum_up, overview) == {
+        "level": "good",
+        "headline": "All 3 servers work",
+        "detail": "n1 leads. 1 server may fail without an interruption.",
+    }
+    old = {"text": "no backup was taken for 3 days"}
+    late = {"member": "n2", "text": "the clock of n2 is 90 s behind the others"}
+    for problems, headline in (
+        ([old], "The cluster works, but no backup was taken for 3 days"),
+        ([late, old], "The cluster works, with 2 warnings"),
+    ):
+        assert stage.browser.run(sum_up, {**overview, "problems": problems})["headline"] == headline
+    full = {"critical": True, "member": "n3", "text": "the disk of n3 is full, so it neither votes nor leads"}
+    servers[2]["disk_full"] = True
+    assert stage.browser.run(sum_up, {**overview, "problems": [full]}) == {
+        "level": "bad",
+        "headline": "The disk of n3 is full",
+        "detail": "n1 leads. If one more server fails, nothing can be written.",
+    }
+
+
+def test_a_member_that_only_this_server_cannot_ask_is_not_called_down(stage: Stage) -> None:
+    stage.open()
+    heard = [{"member_id": "2", "connected": True}]
+    servers = [
+        {"status": {"name": "n1", "leader": "n3"}, "spare_voters": 1},
+        {"status": {"name": "n2", "member_id": "2"}, "error": "no response"},
+        {"status": {"name": "n3", "leader": "n3", "members": heard}},
+    ]
+    problem = {
+        "member": "n2",
+        "text": "n2 cannot be asked, although n3 can hear it: no response",
+        "remedy": "Look",
+    }
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = "return [document.querySelector('h1').innerText, document.getElementById('problems').innerText]"
+    overview = {"asked": "n1", "servers": servers, "problems": [problem]}
+    headline, card = stage.browser.run(show + read, overview)
+    assert headline == "The cluster works, but n2 cannot be asked"
+    assert card.endswith("Warning")
+
+
+def test_the_servers_show_their_round_trips_to_each_other(stage: Stage) -> None:
+    stage.open()
+    members = [{"member_id": "1", "name": "n1"}, {"member_id": "2", "name": "n2", "round_trip_us": 80_400}]
+    new = {"status": {"member_id": "1", "name": "n1", "leader": "n1", "members": members}}
+    earlier = {"status": {"member_id": "2", "name": "n2", "leader": "n1"}}
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = (
+        "return [...document.querySelector('#servers tbody').lastChild.cells].map((cell) => cell.innerText)"
+    )
+    reported = stage.browser.run(show + read, {"asked": "n1", "servers": [new, earlier]})
+    assert reported == ["Round trip to n2", "80.4 ms", "–"]
+
+
+def test_a_long_version_pushes_no_server_out_of_view(stage: Stage) -> None:
+    stage.open()
+    stage.browser.use_screen(1_200, dark=False)
+    version = "0.1.0.post20261226162335+1234.g4aada466.dirty"
+    servers = [{"status": {"name": name, "leader": "n1", "version": version}} for name in ("n1", "n2", "n3")]
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = "const box = document.querySelector('#servers .scrolls'); return box.scrollWidth - box.clientWidth"
+    assert stage.browser.run(show + read, {"asked": "n1", "servers": servers}) == 0
+    stage.browser.use_screen(1_440, dark=False)
+
+
+def test_a_slow_request_says_where_its_time_went(stage: Stage) -> None:
+    stage.open()
+    steps = [{"name": "queue"}, {"name": "disk", "took_us": 380_000}, {"name": "quorum", "took_us": 32_000}]
+    # The key is "a/1" in base64.
+    slow = {"at_ms": "1000", "method": "KV/Put", "key": "YS8x", "took_us": "412000", "steps": steps}
+    server = {"status": {"name": "n1", "leader": "n1"}, "at_ms": "3000", "slow_requests": [slow]}
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = "return document.getElementById('slow').innerText.split(/\\s*\\n\\s*/)"
+    reported = stage.browser.run(show + read, {"asked": "n1", "servers": [server]})
+    assert reported == ["Slow requests", "412 ms", "KV/Put a/1", "n1, 2 s ago", "disk 380 ms · quorum 32 ms"]
+
+
+def test_the_busiest_keys_and_clients_are_named(stage: Stage) -> None:
+    stage.open()
+    ann, bob = {"address": "a.example:5", "user": "ann"}, {"address": "b.example:6"}
+    hot = {"key": "YS8x", "client": ann, "writes_per_s": 1003.2, "more_clients": 2}  # "a/1" in base64
+    clients = [
+        {"client": ann, "writes_per_s": 1003.2},
+        {"client": bob, "watches": "8000", "event_bytes": "2097152"},
+    ]
+    server = {"status": {"name": "n1", "leader": "n1"}, "busy_keys": [hot], "busy_clients": clients}
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = "return document.getElementById('busiest').innerText.split(/\\s*\\n\\s*/)"
+    reported = stage.browser.run(show + read, {"asked": "n1", "servers": [server]})
+    assert reported == [
+        "Busiest in the last minute",
+        *("a/1", "1,003 writes/s by a.example:5 (ann) and 2 others", "at n1"),
+        *("a.example:5 (ann)", "1,003 writes/s", "at n1"),
+        *("b.example:6", "8,000 watches, 2 MiB of events", "at n1"),
+    ]
+
+
+def test_long_names_of_servers_are_shortened_to_what_differs(stage: Stage) -> None:
+    stage.open()
+    shorten = "const { differing } = await import('/ui/words.js'); return differing($0)"
+    hosts = "db-1.eu.example", "db-12.eu.example"
+    assert stage.browser.run(shorten, hosts) == ["1", "12"]
+    assert stage.browser.run(shorten, ("db", "db-2", "other")) == ["db", "db-2", "other"]
+
+
+def test_the_page_fits_a_phone_and_has_the_colours_of_the_system(stage: Stage) -> None:
+    stage.kv.put("k" * 200, "v" * 2_000)
+    measure = """
+        const { scrollWidth } = document.documentElement, { backgroundColor } = getComputedStyle(document.body);
+        return [scrollWidth, backgroundColor];
+    """
+    grounds = set()
+    for view, selector in (("", "#servers"), (f"keys?key={'k' * 200}", "#key pre")):
+        stage.open(view)
+        eventually(lambda selector=selector: stage.browser.text(selector), selector)
+        for dark in (False, True):
+            stage.browser.use_screen(360, dark=dark)
+            width, ground = stage.browser.run(measure)
+            assert width == 360, view
+            grounds.add((dark, ground))
+    assert len(grounds) == len({ground for _, ground in grounds}) == 2
+    stage.browser.use_screen(1_440, dark=False)
+
+
+def test_html_in_keys_and_values_is_shown_as_text(stage: Stage) -> None:
+    script = "<img src=x onerror=alert(1)><script>alert(2)</script>"
+    stage.kv.put(script, script)
+    stage.open("keys?prefix=%3cimg")
+    folder = script.removesuffix("script>")
+    stage.shows(folder, "#key-list li")
+    stage.browser.click(folder)
+    stage.shows(folder, ".breadcrumb")
+    stage.shows(script, "#key-list li")
+    stage.browser.click(script)
+    stage.shows(script, "#key h2")
+    stage.shows(script, "#key pre")
+    assert stage.browser.run("return document.querySelectorAll('img, main script').length") == 0
+    assert not stage.browser.complaints
+
+
+def test_keys_are_browsed_by_folder_with_a_breadcrumb(stage: Stage) -> None:
+    page = stage.browser
+
+    def lists(names: list[str]) -> None:
+        eventually(lambda: page.text("#key-list ul").split("\n") == names, f"the list {names}")
+
+    keys = [f"tree/jobs/{number:04}/{part}" for number in range(1_000) for part in "ab"]
+    keys += ["tree/", "tree/jobs0", "tree/next/a"]
+    for first in range(0, len(keys), 100):
+        stage.kv.txn([], [Op.put(key, "1") for key in keys[first : first + 100]])
+    stage.open("keys")
+    stage.shows("tree/", "#key-list ul")
+    page.click("tree/")
+    lists(level := ["tree/", "tree/jobs/", "tree/jobs0", "tree/next/"])
+    stage.shows("2,003 keys", "#key-list")
+    assert "Next page" not in page.text("#key-list")
+    page.click("tree/jobs/")
+    lists([f"tree/jobs/{number:04}/" for number in range(50)])
+    page.click("Next page")
+    lists([f"tree/jobs/{number:04}/" for number in range(50, 100)])
+    page.click("tree/jobs/0077/")
+    lists(["tree/jobs/0077/a", "tree/jobs/0077/b"])
+    assert page.text(".breadcrumb").split("\n") == ["Top level", "tree/", "jobs/", "0077/"]
+    page.click("tree/")
+    lists(level)
+    assert not page.complaints
+
+
+def test_the_page_warns_before_json_is_replaced_with_invalid_json(stage: Stage) -> None:
+    page = stage.browser
+    stage.kv.put("json", "plain")
+    stage.open("keys?key=json")
+    for version, (value, warns) in enumerate(
+        (("{", False), ("[1]", False), ("[1,]", True), ("[]", False), ("[2]", False)), 1
+    ):
+        stage.shows(f"version {version}", "#key")
+        page.click("Edit")
+        page.type("#key textarea", value)
+        page.click("Save")
+        assert ("not valid JSON" in page.text("#confirm")) == warns, value
+        assert stage.kv.get("json").version == version
+        page.click("Write")
+
+    # An earlier value gets the same check, and the focus is on the safe choice.
+    stage.shows("version 6", "#key")
+    page.click("Show earlier values")
+    stage.shows("plain", "#key ol")
+    page.run("document.querySelector('#key ol li:last-child button').click()")
+    assert "not valid JSON" in page.text("#confirm")
+    assert page.text(":focus") == "Cancel"
+
+
+def test_a_value_is_shown_as_text_json_or_bytes(stage: Stage) -> None:
+    value = '{"limit":12345678901234567890,"on":[]}'
+    stage.kv.put("app/limit", value)
+    stage.open("keys?key=app/limit")
+    stage.shows(value, "#key pre")
+    stage.browser.click("JSON")
+    assert stage.browser.text("#key pre") == '{\n  "limit": 12345678901234567890,\n  "on": []\n}'
+    stage.browser.click("Bytes")
+    assert stage.browser.text("#key pre").split() == [f"{byte:02x}" for byte in value.encode()]
+    stage.browser.click("Text")
+    assert stage.browser.text("#key pre") == value
+
+
+def test_an_edit_does_not_overwrite_what_somebody_else_has_written(stage: Stage) -> None:
+    page = stage.browser
+    stage.kv.put("app/config", '{"limit": 12345678901234567890}')
+    stage.open("keys?key=app/config")
+    stage.shows("12345678901234567890", "#key pre")
+    page.click("Edit")
+    page.type("#key textarea", "mine")
+
+    # Another client writes during the edit, so the first save is refused.
+    stage.kv.put("app/config", "theirs")
+    page.click("Save")
+    page.click("Write")
+    stage.shows("Somebody else has changed this key meanwhile", "#key")
+    stage.shows("theirs", "#key pre")
+    assert stage.kv.get("app/config").value == b"theirs"
+
+    # The second save succeeds, now that the page has shown the other value.
+    page.click("Save")
+    page.click("Write")
+    stage.shows("version 3", "#key")
+    assert stage.kv.get("app/config").value == b"mine"
+    page.click("Show earlier values")
+    stage.shows("This is the first value since the key was created.", "#key")
+    earlier = page.run("return [...document.querySelectorAll('#key ol pre')].map((each) => each.textContent)")
+    assert earlier == ["theirs", '{"limit": 12345678901234567890}']
+
+
+def test_a_deleted_key_is_found_and_restored(stage: Stage) -> None:
+    page = stage.browser
+    for value in ("one", "two"):
+        stage.kv.put("shop/<b>hours</b>", value)
+        stage.kv.delete("shop/<b>hours</b>")
+    stage.kv.put("shop/again", "1")
+    stage.kv.delete("shop/again")
+    stage.kv.put("shop/again", "2")
+
+    # Only the key that is still deleted is listed, with its earlier values.
+    stage.open("keys?prefix=shop/")
+    stage.shows("1 key", "#key-list")
+    page.click("Deleted keys")
+    stage.shows("1 key deleted since the last compaction", "#key-list")
+    page.click("shop/<b>hours</b>")
+    stage.shows("This key was deleted at revision", "#key")
+    assert page.text("#key pre") == "two"
+    page.click("Show earlier values")
+    stage.shows("This is the first value since the key was created.", "#key")
+    assert page.text("#key ol pre") == "one"
+
+    # A restore does not overwrite a concurrent write.
+    stage.kv.put("shop/<b>hours</b>", "theirs")
+    page.click("Restore")
+    page.click("Write")
+    stage.shows("Somebody else has changed this key meanwhile, so it was not written.", "#key")
+    assert stage.kv.get("shop/<b>hours</b>").value == b"theirs"
+
+    # Once the key is deleted again, the restore succeeds.
+    stage.kv.delete("shop/<b>hours</b>")
+    page.click("Restore")
+    page.click("Write")
+    stage.shows("version 1", "#key")
+    assert stage.kv.get("shop/<b>hours</b>").value == b"two"
+    stage.shows("No key deleted since the last compaction", "#key-list")
+    assert not page.complaints
+
+
+def test_what_is_compacted_cannot_be_restored(stage: Stage) -> None:
+    stage.kv.put("old/kept", "1")
+    stage.kv.put("old/gone", "1")
+    stage.kv.delete("old/gone")
+    stage.kv.compact(stage.kv.put("old/kept", "2").revision)
+    stage.kv.put("old/late", "3")
+    stage.kv.delete("old/late")
+    stage.open("keys?prefix=old/&deleted=100000")
+    stage.shows("1 key deleted since the last compaction", "#key-list")
+    assert stage.browser.text("#key-list ul") == "old/late"
+    stage.open("keys?key=old/gone")
+    stage.shows("This key does not exist. If it was deleted, its values have been compacted.", "#key")
+    stage.open("keys?key=old/kept")
+    stage.shows("version 2", "#key")
+    stage.browser.click("Show earlier values")
+    stage.shows("Earlier values have been compacted.", "#key")
+
+
+def test_back_returns_to_the_search_before(stage: Stage) -> None:
+    page = stage.browser
+    stage.kv.put("back/a", "1")
+    stage.kv.put("forth/a", "1")
+    searched = "return document.querySelector('#key-list input').value"
+    stage.open("keys?prefix=back/")
+    stage.shows("back/a", "#key-list ul")
+    page.type("#key-list input", "fort")
+    stage.shows("forth/", "#key-list ul")
+    page.type("#key-list input", "forth/")
+    eventually(lambda: page.run("return location.hash").endswith("=forth/"), "the second search")
+    page.run("history.back()")
+    stage.shows("back/a", "#key-list ul")
+    assert page.run(searched) == "back/"
+    page.run("history.forward()")
+    stage.shows("forth/a", "#key-list ul")
+    assert page.run(searched) == "forth/"
+
+
+def test_without_a_leader_the_page_offers_old_values(stage: Stage) -> None:
+    stage.kv.put("stale/a", "<b>1</b>")
+    others = [server for server in stage.cluster if server is not stage.asked]
+    for server in others:
+        server.kill()
+    stage.open("keys?prefix=stale/&key=stale/a")
+    stage.shows("Show the server's own copy, which may be old", "#copy")
+    stage.browser.click("Show the server's own copy, which may be old")
+    stage.shows("<b>1</b>", "#key pre")
+    stage.shows("stale/a", "#key-list ul")
+    stage.shows("This is the server's own copy, which may be old.", "#copy")
+    for server in others:
+        server.start()
+    stage.cluster.wait_for_leader()
+    stage.browser.click("Read current values")
+    stage.shows("stale/a", "#key-list ul")
+    assert stage.browser.text("#copy") == ""
+
+
+def test_with_access_control_the_page_asks_for_a_login_and_shows_the_readable_ranges(stage: Stage) -> None:
+    """This is the last test of the module, because it enables access control."""
+    page = stage.browser
+    call = "const api = await import('/ui/server_api.js'); await api.call($0, $1);"
+    stage.open()
+    page.run(call, "auth/user/add", {"name": "root", "password": "secret"})
+    page.run(call, "auth/role/add", {"name": "root"})
+    page.run(call, "auth/user/grant", {"user": "root", "role": "root"})
+    page.run(call, "auth/enable", {})
+
+    # A wrong password, and then the right one.
+    stage.shows("This cluster has access control.", "#login")
+    page.type("#login [name=name]", "root")
+    page.type("#login [name=password]", "wrong")
+    page.run("document.querySelector('#login form').requestSubmit()")
+    stage.shows("authentication failed", "#login")
+    page.type("#login [name=password]", "secret")
+    page.run("document.querySelector('#login form').requestSubmit()")
+    stage.shows("All servers hear each other.", "#servers")
+    stage.shows("Log out root", "header")
+
+    # A guest gets the prefixes a/ and a, write access to w, and the range from x to z1 (all in base64).
+    page.run(call, "kv/put", {"key": "YS8x", "value": ""})  # a/1
+    page.run(call, "auth/user/add", {"name": "guest", "password": "guest"})
+    page.run(call, "auth/role/add", {"name": "reader"})
+    for key, end, kind in (("YS8=", "YTA=", "READ"), ("YQ==", "Yg==", "READWRITE"), ("dw==", "", "WRITE")):
+        permission = {"key": key, "range_end": end, "permType": kind}
+        page.run(call, "auth/role/grant", {"name": "reader", "perm": permission})
+    page.run(call, "auth/role/grant", {"name": "reader", "perm": {"key": "eA==", "range_end": "ejE="}})
+    page.run(call, "auth/user/grant", {"user": "guest", "role": "reader"})
+
+    # The page offers the guest only the readable ranges.
+    stage.open("keys")
+    stage.shows("This cluster has access control.", "#login")
+    page.type("#login [name=name]", "guest")
+    page.type("#login [name=password]", "guest")
+    page.run("document.querySelector('#login form').requestSubmit()")
+    stage.shows("You may not read all of these keys. You may read:", "#key-list")
+    assert page.text("#key-list ul").split("\n") == ["a…", "a/…", "x to before z1"]
+    page.click("x to before z1")
+    stage.shows("There is no such key.", "#key-list")
+    page.run("history.back()")
+    stage.shows("a/…", "#key-list ul")
+    page.click("a/…")
+    stage.shows("1 key", "#key-list")
+    assert page.text("#key-list ul") == "a/1"

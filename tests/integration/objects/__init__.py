@@ -1,0 +1,1 @@
+"""Replicated objects on real servers."""

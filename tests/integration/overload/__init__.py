@@ -1,0 +1,1 @@
+"""Bursts of calls, greedy clients, and machines without free resources."""

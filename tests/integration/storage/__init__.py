@@ -1,0 +1,1 @@
+"""Snapshots, backups, failing disks and disaster recovery."""

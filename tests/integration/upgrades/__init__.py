@@ -1,0 +1,1 @@
+"""Servers, data and programs of earlier releases together with this version."""

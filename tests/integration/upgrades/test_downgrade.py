@@ -1,0 +1,158 @@
+"""A cluster that has used the features of this version goes back to 0.4.0, one server at a time and under load."""
+
+import asyncio
+import json
+import os
+import re
+import runpy
+from uuid import UUID
+
+import pytest
+
+from paxos_rsm import AsyncClient, Compare, Op
+from tests.integration.clients import (
+    COUNTER,
+    DEADLINE_S,
+    cas_counter,
+    check_count,
+    check_written,
+    client_at,
+    writer,
+)
+from tests.integration.command_line import printed
+from tests.integration.conftest import ROOT
+from tests.integration.load import Load
+from tests.integration.upgrades.releases import is_older, run_from
+from tests.integration.upgrades.test_mixed_versions import SHORT_LOG, check_fetches_snapshot, older  # noqa: F401
+from tests.integration.waiting import eventually, make_leader, same_state, status_now
+
+pytestmark = pytest.mark.upgrade
+
+OPTIONS = SHORT_LOG | {"quota-backend-bytes": 64 << 20}
+"""With a small quota, the leader logs its newest rules at once."""
+CUSTOMER = UUID(int=7)
+SHOP = """
+from dataclasses import dataclass
+from uuid import UUID
+from paxos_rsm import Replicated, command, query
+
+@dataclass
+class Order:
+    lines: list[str]
+
+class Shop(Replicated):
+    visits: dict[str, int]
+    items: list[str]
+    orders: list[Order]
+    tickets: int = 0
+
+    @command
+    def order(self, customer: UUID, item: str) -> None:
+        self.visits[customer] = self.visits.get(customer, 0) + 1
+        self.items.append(item)
+        self.orders.append(Order([]))
+
+    @command
+    def fill_order(self) -> None:
+        lines = self.orders[-1].lines
+        lines += self.items
+
+    @command
+    def ticket(self) -> int:
+        self.tickets += 1
+        return self.tickets
+
+    @query
+    def contents(self) -> tuple[dict[str, int], list[list[str]]]:
+        return dict(self.visits), [list(order.lines) for order in self.orders]
+"""
+
+
+def ticket_taker(shop_class, endpoints):
+    async def work(load):
+        async with AsyncClient(endpoints, timeout_s=DEADLINE_S) as kv:
+            while not load.stopping:
+                async with kv.lock("tickets", ttl_s=600):
+                    await load.note("tickets", await kv.object(shop_class, "shop").ticket())
+
+    return work
+
+
+def use_features(cluster, kv, shop, name):
+    kv.put(f"{name}/expiring", "1", ttl_s=600)
+    printed(cluster, "import", "-", stdin=json.dumps({f"{name}/imported": "2"}).encode())
+    assert kv.txn([Compare.create_revision(f"{name}/txn", "==", 0)], [Op.put(f"{name}/txn", "3")]).succeeded
+    shop.order(CUSTOMER, name)
+    shop.fill_order()
+
+
+def logged_rules(cluster):
+    """Returns the levels of the store's rules, and the forms of the class. A new edition would add a form."""
+    return set(re.findall(r"protocol_level=\d+|class=Shop number=\d+", "".join(cluster.logs().values())))
+
+
+@pytest.mark.parametrize("release", ["d85793ef"])
+@pytest.mark.parametrize("is_upgraded", [True, False], ids=["upgraded", "new"])
+def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):  # noqa: F811
+    def start(package):
+        for server in cluster:
+            if not server.running:
+                run_from(server, f"{package}{os.pathsep}{tmp_path}")
+        cluster.start(timeout_s=DEADLINE_S)
+
+    def lead(server):
+        make_leader(kv, server)
+        load.wait_for(3, "keys", "swaps", "tickets")
+
+    (tmp_path / "shop.py").write_text(SHOP)
+    shop_class = runpy.run_path(str(tmp_path / "shop.py"))["Shop"]
+    cluster = new_cluster(objects={"shop": "shop:Shop"}, options=OPTIONS)
+    first, second, third = cluster
+    start(older if is_upgraded else ROOT)
+    rules = {"protocol_level=8", "class=Shop number=1"}
+    eventually(lambda: logged_rules(cluster) >= rules, "rules of 0.4.0")
+    next_slot = max(status_now(server).applied_slot for server in cluster) + 1
+    if is_upgraded:
+        cluster.kill()
+        start(ROOT)
+    assert not any(map(is_older, cluster))
+
+    at = cluster.endpoints
+    workers = writer("keys", at), cas_counter("swaps", at), *[ticket_taker(shop_class, at)] * 2
+    with client_at(*at) as kv, kv.lock("held", ttl_s=600) as hold:
+        shop = kv.object(shop_class, "shop")
+        with Load(*workers, pause_s=0.1) as load:
+            lead(third)
+            use_features(cluster, kv, shop, "snapshot")
+            entries = printed(cluster, "log", "--from", str(next_slot), "-w", "json").splitlines()
+            ops = {command["op"] for entry in entries for command in json.loads(entry)["commands"]}
+            assert ops >= {"call", "lease_grant", "txn"}
+            assert not ops & {"set_rules", "set_quota", "change_class"}
+            printed(cluster, "snapshot", "take")
+            use_features(cluster, kv, shop, "log")
+            assert all(status_now(server).snapshot_slot for server in cluster)
+
+            first.kill()  # 0.4.0 reads this version's snapshot, and replays the log after it
+            start(older)
+            lead(first)
+            second.terminate()
+            start(older)
+            lead(third)
+            check_fetches_snapshot(second, first, third)
+            third.terminate()
+            start(older)
+            lead(second)
+
+        assert all(map(is_older, cluster))
+        names = ["snapshot", "log"]
+        assert shop.contents() == ({str(CUSTOMER): 2}, [names[:1], names])
+        for name in names:
+            found = [(each.text, bool(each.lease)) for each in kv.range(prefix=f"{name}/")]
+            assert found == [("1", True), ("2", False), ("3", False)]
+        assert [each.create_revision for each in kv.range(prefix="held/")] == [hold.fencing_token]
+        check_count(int(kv.get(COUNTER).value), load.of("swaps"))
+        check_count(shop.ticket() - 1, load.of("tickets"))
+    asyncio.run(check_written(first.endpoint, {"keys": load.of("keys")}))
+    eventually(lambda: same_state(cluster), "equal states")
+    assert logged_rules(cluster) == rules
+    assert not re.findall("different digest|quarantin", "".join(cluster.logs().values()))

@@ -1,0 +1,150 @@
+"""The places where the package reaches into the interpreter or into a library, each with its reason.
+
+Prefer a public interface. If there is none and the gain is measured, add the module to the list.
+
+These tricks remain too, but no test finds new ones of their kind:
+
+- ``objects/state/stdlib_adapters.py`` rebinds ``json`` and ``heapq`` in the user's modules, so that they accept state.
+- ``objects/state/lookalikes.py`` makes collections claim to be ``list`` and ``dict``, so that ``isinstance`` works.
+  The subclasses in ``objects/codec/in_place.py`` make the same claim.
+- ``objects/state/value_caches.py`` and ``objects/machine/caches.py`` keep caches out of the replicated state.
+- ``objects/codec`` evaluates annotations in ``__init__``, and reads internals of attrs, msgspec and pydantic, which
+  have no public way to support their classes as state.
+- ``util/structs.py`` compiles constructors on first use, which saves a fourth of a server's start.
+- ``util/forks.py`` pauses the client's loop around a fork, so that a child cannot corrupt a connection.
+- ``lab`` patches clocks, sockets, threads and code objects, so that unmodified programs are simulated and counted.
+"""
+
+import ast
+import re
+
+import pytest
+
+from tests.project.test_house import ROOT, package_modules
+
+CTYPES, TRACING, FRAMES, FINALIZER, PRIVATE = "ctypes", "trace function", "frames", "__del__", "private name"
+
+ALLOWED = {
+    # The client
+    "client/background.py": (
+        PRIVATE,
+        "a child that is forked during an import hangs; asyncio has no fork support",
+    ),
+    "client/coordination/view.py": (FINALIZER, "stops the stream of a dropped view"),
+    "client/kv/txn.py": (FINALIZER, "warns of a transaction that was never sent"),
+    "client/watches/watch.py": (FINALIZER, "stops the stream of a dropped watch"),
+    "util/process.py": (FINALIZER, "closes clients after all exit handlers, which may still use them"),
+    # The command line
+    "cli/jobs/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),
+    "cli/jobs/windows_job.py": (CTYPES, "Python has no wrapper for job objects"),
+    "cli/lab/forked_server.py": (CTYPES, "starts the disk shim in a forked test server"),
+    # Servers
+    "machines/slices.py": (FINALIZER, "releases the view of an abandoned snapshot"),
+    "server/signals.py": (FRAMES, "prints where each task waits, on request"),
+    "util/accounts.py": (CTYPES, "Python has no wrapper for capset"),
+    "util/heap.py": (
+        CTYPES,
+        "returns memory without the pause of malloc_trim; --return-free-memory turns it off",
+    ),
+    "util/optional_calls.py": (CTYPES, "Python has no wrappers for adjtimex and sched_setattr"),
+    "util/tls/tls.py": (
+        PRIVATE,
+        "revocation needs the verified chain, which is public only from Python 3.13",
+    ),
+    "wire/tls_listener.py": (PRIVATE, "32 KiB per TLS connection instead of 256; asyncio has no setting"),
+    # Replicated objects
+    "objects/machine/calls.py": (FRAMES, "names the user's line in an error"),
+    "objects/state/stack.py": (CTYPES, "the documented depth of calls, on every version of Python"),
+    "objects/replay/depth.py": (TRACING, FRAMES, "old logs replay by the rules that wrote them"),
+    "objects/replay/nondeterministic_exceptions.py": (TRACING, FRAMES, "the same"),
+    # The simulators
+    "lab/engine/loop.py": (PRIVATE, FINALIZER, "runs real asyncio code in simulated time"),
+    "lab/world/explain.py": (FRAMES, "names the user's line in an error"),
+    "lab/world/network.py": (PRIVATE, "fills the extra info of asyncio's base transport"),
+    "lab/world/not_simulated.py": (FRAMES, "names the user's line in an error"),
+}
+"""By module: the kinds of tricks that it may use, and the reason."""
+
+TRACING_NAMES = {"settrace", "setprofile", "f_trace", "use_tool_id"}
+FRAME_NAMES = re.compile(
+    r"_getframe|_current_frames|currentframe|(extract|walk)_stack|walk_tb|(tb|cr|gi|ag)_frame|f_(back|code|locals|globals)"
+)
+DOCUMENTED = {"_asdict", "_exit", "_field_defaults", "_fields", "_make", "_proto", "_replace", "_version"}
+"""Public names of the standard library that begin with an underscore, and our own private packages."""
+
+
+def defined_names(tree):
+    """Yields the names of the functions, classes, variables and attributes of ``self`` that a module defines."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
+                yield name
+            case ast.Name(id=name, ctx=ast.Store()):
+                yield name
+            case ast.Attribute(value=ast.Name(id="self" | "cls"), attr=name, ctx=ast.Store()):
+                yield name
+
+
+def used_names(tree):
+    """Yields the attributes that a module uses, also through ``getattr``, and each part of what it imports."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Attribute(value=ast.Name(id="inspect"), attr="stack"):
+                yield "currentframe"
+            case ast.Attribute(attr=name):
+                yield name
+            case ast.Call(
+                func=ast.Name(id="getattr" | "hasattr" | "setattr"), args=[_, ast.Constant(value=name), *_]
+            ):
+                yield name
+            case ast.alias(name=path) | ast.ImportFrom(module=str(path)):
+                yield from path.split(".")
+
+
+def tricks_in(tree, our_names):
+    """Yields the kind of each trick in a module. A private name that the package does not define is a library's."""
+    if "__del__" in defined_names(tree):
+        yield FINALIZER
+    for name in used_names(tree):
+        if name == "ctypes":
+            yield CTYPES
+        elif name in TRACING_NAMES:
+            yield TRACING
+        elif FRAME_NAMES.fullmatch(name):
+            yield FRAMES
+        elif re.fullmatch(r"_[a-zA-Z]\w*[^_]", name) and name not in our_names and name not in DOCUMENTED:
+            yield PRIVATE
+
+
+@pytest.mark.slow
+def test_the_list_has_exactly_the_tricks_of_the_package():
+    paths = [
+        *package_modules(),
+        *(path.relative_to(ROOT).as_posix() for path in ROOT.glob("paxos_rsm/**/__init__.py")),
+    ]
+    trees = {path.removeprefix("paxos_rsm/"): ast.parse((ROOT / path).read_bytes()) for path in paths}
+    our_names = {name for tree in trees.values() for name in defined_names(tree)}
+
+    found = {(module, kind) for module, tree in trees.items() for kind in tricks_in(tree, our_names)}
+
+    assert found == {(module, kind) for module, (*kinds, _reason) in ALLOWED.items() for kind in kinds}
+
+
+@pytest.mark.parametrize(
+    ("source", "kinds"),
+    [
+        ("from ctypes import CDLL", {CTYPES}),
+        ("import ctypes.util", {CTYPES}),
+        ("sys.settrace(count)", {TRACING}),
+        ("sys._getframe(1)", {FRAMES}),
+        ("inspect.stack()", {FRAMES}),
+        ("error.__traceback__.tb_frame", {FRAMES}),
+        ("class Lock:\n def __del__(self): ...", {FINALIZER}),
+        ("loop._ready.clear()", {PRIVATE}),
+        ("getattr(loop, '_selector', None)", {PRIVATE}),
+        ("from importlib._bootstrap import locks", {PRIVATE}),
+        ("row._replace(name=self._ours)", set()),
+    ],
+)
+def test_each_kind_of_trick_is_found(source, kinds):
+    assert set(tricks_in(ast.parse(source), our_names={"_ours"})) == kinds
