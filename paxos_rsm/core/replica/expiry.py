@@ -16,7 +16,7 @@ from collections.abc import Container, Iterable
 
 from paxos_rsm.core.codec.frames import decode_frame, encode_frame
 from paxos_rsm.core.paxos.core import Ticks
-from paxos_rsm.core.paxos.proposer import Proposer
+from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.types import NO_BALLOT, Slot
 from paxos_rsm.machines.frames import Expire, Frame
 from paxos_rsm.machines.sessions import SessionMachine
@@ -29,9 +29,8 @@ class Backlog:
     It follows one sample frame at a time. When that frame is applied, the last frame in the queue is the next sample.
     """
 
-    def __init__(self, ticks: Ticks, proposer: Proposer) -> None:
-        self._ticks = ticks
-        self._proposer = proposer
+    def __init__(self, node: Node) -> None:
+        self._node = node
         self._applied_until = 0
         """Every frame that was queued before this tick is applied, or was dropped with a leadership."""
         self._followed_at = 0
@@ -44,7 +43,7 @@ class Backlog:
 
     def lag_ticks(self, applied_slot: Slot) -> int:
         """Returns an upper bound on the ticks that any unapplied frame has waited. Call it on each tick."""
-        leading, now = self._proposer.leading, self._ticks.now
+        leading, now = self._node.leadership, self._node.ticks.now
         if leading is None:
             self._applied_until, self._followed_at, self._slot = self._followed_at, now, 0
             return now - self._applied_until

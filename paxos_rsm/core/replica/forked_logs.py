@@ -42,8 +42,7 @@ class LogSamples:
     """Compares this server's decided entries with those of a peer that connects."""
 
     def __init__(self, node: Node) -> None:
-        self._me = node.me
-        self._log = node.log
+        self._node = node
         self._disputed: Slot = 0
         """The last slot that was found to differ. A peer that is behind may have none of the other sampled slots."""
         self._kept: dict[Slot, int | None] = {}
@@ -51,12 +50,12 @@ class LogSamples:
 
     def keep(self) -> None:
         """Saves the checksums near the watermark in place of older ones, so that they outlast a compaction."""
-        through = self._log.decided_through
+        through = self._node.decided_through
         self._kept = {slot: self._in_log(slot) for slot in range(through - SAMPLED[-1], through + 1)}
 
     def own(self) -> dict[Slot, int]:
         """Returns the checksums of a sample of this server's decided entries, by slot, for its Hello."""
-        ends = self._log.decided_through, max(self._kept, default=0)
+        ends = self._node.decided_through, max(self._kept, default=0)
         slots = {self._disputed, *(end - offset for end in ends for offset in SAMPLED)}
         return {slot: checksum for slot in slots if (checksum := self._checksum(slot)) is not None}
 
@@ -66,7 +65,7 @@ class LogSamples:
             if self._checksum(slot) not in (None, checksum):
                 self._disputed = slot
                 text = f"member {shown(theirs.member.name)!r} has decided another entry in slot {slot} than its peer"
-                return Refusal(RefusalReason.FORKED, text, False, self._me)
+                return Refusal(RefusalReason.FORKED, text, False, self._node.me)
         return None
 
     def _checksum(self, slot: Slot) -> int | None:
@@ -74,11 +73,11 @@ class LogSamples:
 
     def _in_log(self, slot: Slot) -> int | None:
         """Returns the checksum of the decided entry in the slot, or None if the log has none."""
-        state = self._log.slots.get(slot)
-        if state is None or not state.decided:
+        if not self._node.has_decision(slot):
             return None
+        entry = self._node.entry_at(slot)
         # Only batches have the same bytes in all versions.
-        return crc32(state.entry.data) if type(state.entry) is Batch else 0
+        return crc32(entry.data) if type(entry) is Batch else 0
 
 
 def fork_against(node: Node, forked: Container[int]) -> LogForked | None:

@@ -40,7 +40,7 @@ class MemberRequests:
     def ask(self, request_id: int, change: Change, done: ChangeDone) -> None:
         """Requests a change, and repeats the request until it is finished or forgotten. Calls ``done`` once."""
         self.waiting[request_id] = _WaitingChange(change, done, self._node.ticks.now)
-        self._node.reconfiguration.ask(request_id, change)
+        self._node.request_change(request_id, change)
 
     def forget(self, request_id: int) -> None:
         """Stops repeating a request. The change may still be carried out."""
@@ -51,7 +51,7 @@ class MemberRequests:
         for request_id, waiting in self.waiting.items():
             if not waiting.is_decided and now - waiting.asked_at >= self._resend_ticks:
                 waiting.asked_at = now
-                self._node.reconfiguration.ask(request_id, waiting.change)
+                self._node.request_change(request_id, waiting.change)
 
     def answered(self, answers: list[ChangeAnswer]) -> None:
         for request_id, refusal, reason in answers:

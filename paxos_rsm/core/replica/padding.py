@@ -36,7 +36,7 @@ class Padding:
         node = self._node
         if applied_slot >= self._digest_slot or node.route is None or node.configuration is None:
             return False
-        delay_ticks = self._delay_ticks * (1 if node.proposer.leading else 2)
+        delay_ticks = self._delay_ticks * (1 if node.leadership else 2)
         return node.ticks.now - self._changed_at >= delay_ticks and len(node.configuration.everybody) > 1
 
     def tick(self, applied_slot: Slot) -> list[bytes]:

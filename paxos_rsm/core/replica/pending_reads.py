@@ -50,7 +50,7 @@ class PendingReads:
         node = self._node
         if len(self.requested) >= REQUESTS_MAX and not self._is_retry_due:
             return
-        if node.route is not None or (self.has_caught_up and node.reads.quorum.are_on):
+        if node.route is not None or (self.has_caught_up and node.uses_quorum_reads):
             self._last_id += 1
             self.requested[self._last_id] = _ReadGroup(self.queued, self._index_min())
             self.queued, self._asked_at = [], node.ticks.now
@@ -58,7 +58,7 @@ class PendingReads:
 
     @property
     def _is_retry_due(self) -> bool:
-        return self._node.ticks.now - self._asked_at >= self._node.rtts.election_ticks
+        return self._node.ticks.now - self._asked_at >= self._node.election_ticks
 
     def _index_min(self) -> Slot:
         """Returns the lowest correct index for a read that starts now, or 0. A lower one proves a forked log."""
@@ -66,7 +66,7 @@ class PendingReads:
         if self.has_caught_up or node.route is None:
             return 0
         # A deposed leader whose clock has stood still answers from its lease. That is no fault of this server's log.
-        may_be_deposed = node.route.ballot < node.acceptor.promised
+        may_be_deposed = node.route.ballot < node.promised
         return 0 if node.settings.read_lease_us and may_be_deposed else node.decided_through
 
     def grant(self, grants: Sequence[ReadGranted]) -> None:

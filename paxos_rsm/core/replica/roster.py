@@ -61,7 +61,7 @@ class Roster:
         before, self.route = self.route, route
         if route is not None and (before is None or before.leader != route.leader):
             self.leader_changes += 1
-            self.failovers += self._last_leader_ballot > self._node.acceptor.holds.given_up
+            self.failovers += self._last_leader_ballot > self._node.handed_over_ballot
         if route is not None:
             self._last_leader_ballot = route.ballot
         for changed in self.route_watchers:
@@ -88,14 +88,14 @@ class Roster:
     def fit_time_outs(self, rtts_ms: Mapping[NodeId, int]) -> None:
         """Adapts the node's timeouts to the round-trip times that the network has measured."""
         node, tick_ms = self._node, self._tick_ms
-        before = node.rtts.election_ticks
-        node.rtts.update({peer: math.ceil(ms / tick_ms) for peer, ms in rtts_ms.items()})
+        before = node.election_ticks
+        node.note_round_trips({peer: math.ceil(ms / tick_ms) for peer, ms in rtts_ms.items()})
         # The election timeout has just risen above the setting.
-        if before == node.settings.election_ticks < node.rtts.election_ticks:
+        if before == node.settings.election_ticks < node.election_ticks:
             log.info(
                 "round trips to a member take up to %d ms, so its election timeout is %d ms, above --election-timeout",
                 max(rtts_ms.values()),
-                node.rtts.election_ticks * tick_ms,
+                node.election_ticks * tick_ms,
             )
 
 

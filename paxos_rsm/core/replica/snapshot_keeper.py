@@ -94,9 +94,9 @@ class SnapshotKeeper:
 
     def restore(self) -> None:
         """Restores the snapshot that the log continues from, if there is one. The caller has verified it."""
-        log = self._replica.node.log
-        slot = log.released_through
-        if log.waits_for_state or not slot:
+        node = self._replica.node
+        slot = node.released_through
+        if node.waits_for_state or not slot:
             return
         size = next(info.bytes for info in self._store.infos() if info.slot == slot)
         self._replica.machine.restore(self._store.read(slot, was_checked=True)[1])
@@ -174,7 +174,7 @@ class SnapshotKeeper:
         if lost:
             self._host.files_lost(lost)
         if newest < replica.transfer.newest:
-            lost_slot = min(replica.transfer.newest, replica.node.log.released_through)
+            lost_slot = min(replica.transfer.newest, replica.node.released_through)
             self._needed_slot = max(self._needed_slot, lost_slot)
             self._retry_at = 0
             replica.snapshot_policy.lost(newest)
@@ -189,7 +189,7 @@ class SnapshotKeeper:
     def _can_save(self) -> bool:
         """Whether the disk has lost a state that a snapshot of the state in memory would replace."""
         replica = self._replica
-        has_state = not (self.installing or replica.node.log.waits_for_state)
+        has_state = not (self.installing or replica.node.waits_for_state)
         return has_state and replica.transfer.newest < self._needed_slot <= replica.machine.applied_slot
 
     def _forget_lost(self) -> tuple[list[str], Slot]:

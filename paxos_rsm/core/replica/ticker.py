@@ -76,13 +76,12 @@ class Ticker:
 
     def set_timer(self, replica: Replica, *, has_ticked: bool) -> None:
         """Sets the one timer to the next tick with work, or to the time at which all members are polled."""
-        reads = self._node.reads
         if has_ticked:
             self.idle = replica.idle_ticks
         elif self.idle > self.passed + 1 and replica.idle_ticks == 1:
             self.idle = self.passed + 1
-        if reads.polls and self.polls_all_at == math.inf and reads.unconfirmed:
-            self._unconfirmed = reads.unconfirmed
+        if self.polls_all_at == math.inf and (poll := self._node.unconfirmed_poll):
+            self._unconfirmed = poll
             self.polls_all_at = self.now + replica.settings.confirm_delay_s
         due = min(self.ticked_at + self.idle * self._clock.tick, self.polls_all_at)
         # A timer may fire slightly before its time, and must then be set to the same time again.
@@ -103,7 +102,7 @@ class Ticker:
 
     def widen_poll(self) -> None:
         self.polls_all_at = math.inf
-        if self._node.reads.unconfirmed == self._unconfirmed:
+        if self._node.unconfirmed_poll == self._unconfirmed:
             self._node.poll_all()
 
     def late_s(self) -> float:

@@ -102,7 +102,7 @@ LEASES = (
     Mutant(
         name="renewal-confirmed-by-the-next-leader",
         at="core.replica.timer_requests:TimerRequests._serve.confirmed",
-        old="or not proposer.leading or proposer.ballot != ballot",
+        old="or not node.leadership or node.leadership.ballot != ballot",
         new="",
         rule="a renewed lease lives",
         why="a leader that was replaced acknowledges a renewal of which its successor does not know",

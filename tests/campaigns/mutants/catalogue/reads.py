@@ -68,7 +68,7 @@ READS = (
         name="read-from-local-state",
         at="core.replica.pending_reads:PendingReads.add",
         old="self.queued.append(done)",
-        new="done(self._node.log.released_through)",
+        new="done(self._node.released_through)",
         rule="rule 8",
         why="every server answers reads from its own state without a read index",
     ),

@@ -7,7 +7,7 @@ SNAPSHOTS = (
         name="log-compacted-beyond-the-snapshot",
         at="core.replica.snapshot_policy:SnapshotPolicy.taken",
         old="self._compact_through(slot)",
-        new="self._node.log.released_through",
+        new="self._node.released_through",
         rule="rule 7",
         why="compaction removes slots that were applied after the snapshot was begun, so the snapshot lacks them",
     ),

@@ -52,7 +52,7 @@ STATES = (
     Mutant(
         name="wrong-state-is-read",
         at="core.replica.replica:Replica.apply",
-        old="and not self.node.log.waits_for_state",
+        old="and not self.node.waits_for_state",
         new="",
         rule="rule 8",
         why="a server whose state is wrong or missing answers reads from it",

@@ -112,6 +112,7 @@ class Leader:
         self.session, self.other = (each.session for each in self.sessions.apply_slot(1, first)[1:])
         self.gate = Gate(
             self,
+            self.offer,
             self.sessions,
             self.machine,
             notices,

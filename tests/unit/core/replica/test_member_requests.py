@@ -22,9 +22,8 @@ class FakeNode:
         self.asked = []
         self.configuration = members(3)
         self.ticks = Ticks()
-        self.reconfiguration = self
 
-    def ask(self, request_id, change):
+    def request_change(self, request_id, change):
         self.asked.append((request_id, change))
 
 

@@ -17,8 +17,8 @@ def node():
         decided_through=5,
         ticks=Mock(now=0),
         route=Mock(ballot=1),
-        acceptor=Mock(promised=1),
-        rtts=Mock(election_ticks=RESEND_TICKS),
+        promised=1,
+        election_ticks=RESEND_TICKS,
     )
 
 

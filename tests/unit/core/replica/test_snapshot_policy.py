@@ -16,9 +16,15 @@ ENTRY_BYTES = entry_bytes(ENTRY)
 @pytest.fixture
 def node():
     """Has applied 100 slots."""
-    slots = dict.fromkeys(range(1, 101), Mock(entry=ENTRY))
-    log = Mock(slots=slots, compacted_through=0, released_through=100, waits_for_state=False)
-    return Mock(me=1, log=log, compacted_through=0, election=Mock(peers={}))
+    slots = dict.fromkeys(range(1, 101), ENTRY)
+    return Mock(
+        me=1,
+        entry_at=slots.__getitem__,
+        compacted_through=0,
+        released_through=100,
+        waits_for_state=False,
+        peer_watermarks={},
+    )
 
 
 @pytest.fixture
@@ -63,13 +69,13 @@ def test_entries_applied_during_a_snapshot_count_for_the_next(policy):
 
 
 def test_no_snapshot_is_due_without_a_state(policy, node):
-    node.log.waits_for_state = True
+    node.waits_for_state = True
     assert entries_until_due(policy) is None
 
 
 @pytest.mark.parametrize(("peer_slot", "compacted"), [(100, 48), (18, 18), (17, 48)])
 def test_the_log_keeps_a_tail_or_all_that_a_peer_lacks(policy, node, peer_slot, compacted):
-    node.election.peers[2] = Mock(decided_through=peer_slot)
+    node.peer_watermarks[2] = peer_slot
     policy.taken(50, size=1)
     node.compact.assert_called_once_with(compacted)
 
@@ -84,8 +90,8 @@ def test_a_lost_snapshot_ends_its_compaction(policy, monkeypatch):
 
 @pytest.mark.parametrize(("is_alive", "compacted"), [(True, 20), (False, 48)])
 def test_the_log_is_kept_for_a_live_peer_that_fetches_a_snapshot_elsewhere(policy, node, is_alive, compacted):
-    node.log.compacted_through = 20
-    node.election.peers[2] = Mock(decided_through=5)
-    node.election.fresh.return_value = is_alive
+    node.compacted_through = 20
+    node.peer_watermarks[2] = 5
+    node.hears.return_value = is_alive
     policy.taken(50, size=1)
     node.compact.assert_called_once_with(compacted)
