@@ -20,9 +20,9 @@ PAUSE_S_MAX = 1.0
 """Seconds before the second retry, and the limit of the exponential back-off. The first retry is immediate."""
 ANSWER_S = 1.5
 ANSWER_TRIPS = 10
-"""Seconds, and round trips in addition, that a caller with a timeout of 0 waits for a server."""
+"""A caller with a timeout of 0 waits ANSWER_S seconds plus this many round trips for a server to reply."""
 FIRST_TRIP_S = 0.3
-"""Seconds of a round trip to a server that has neither answered nor failed yet."""
+"""Assumed round-trip time, in seconds, of a server that has neither answered nor failed yet."""
 CLEANUP_S = 1.0
 """Seconds without a reply after which a refused caller stops waiting for its key's removal or the holder's name."""
 WARN_AGAIN_S = 60.0
@@ -72,7 +72,10 @@ class Acquisition:
         self._abort(self._exhaustion_error() or self._session.deadline_error())
 
     def _exhaustion_error(self) -> ClientError | None:
-        """Returns an error if servers answer but have no capacity for the key, as with a full store."""
+        """Returns ResourceExhausted if the last attempt failed for lack of capacity, as with a full store.
+
+        Returns None after any other failure, and during an outage, which is then the better explanation.
+        """
         if isinstance(self._cause, ResourceExhausted) and not self._session.trouble:
             return ResourceExhausted(f"{self._claim} was not acquired: {self._cause}")
         return None
@@ -91,6 +94,7 @@ class Acquisition:
         log.log(level, "could not acquire %s, trying again: %s", self._claim, cause)
 
     def next_pause_s(self) -> float:
+        """Returns the seconds to wait before the next retry: 0 at first, and then an exponential back-off."""
         pause_s, self._pause_s = self._pause_s, min(2 * self._pause_s or PAUSE_S, PAUSE_S_MAX)
         return pause_s
 
@@ -99,9 +103,9 @@ class Acquisition:
         settle(self.token, token, None)
 
     def fail(self, error: ClientError | None) -> None:
-        """Raises ``error`` in the caller. None means a timeout whose cause must still be found.
+        """Makes the caller's wait raise ``error``. None means a timeout whose cause must still be found.
 
-        Busy and timeouts are raised only after the key is removed, so that the caller's next attempt does not meet it.
+        Busy and such timeouts first wait for the removal of the key, which could block the caller's next attempt.
         """
         self._set_timer(math.inf)
         if error is None or isinstance(error, Busy):
@@ -111,6 +115,7 @@ class Acquisition:
             settle(self.token, 0, error)
 
     def key_is_gone(self) -> None:
+        """Lets a :meth:`fail` that waits for the removal of the key continue."""
         if self._is_key_gone is not None:
             self._is_key_gone.set_result(None)
 

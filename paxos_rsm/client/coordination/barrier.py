@@ -65,11 +65,15 @@ class AsyncBarrier:
         return self._parties
 
     async def wait(self, timeout_s: float | None = None) -> int:
-        """Waits until all parties have arrived. Returns the caller's zero-based index in order of arrival.
+        """Waits until all parties have arrived.
 
-        After DeadlineExceeded, Unavailable or ResourceExhausted, this party was not counted. UnknownOutcome means that
-        it may have been counted, because no server was reachable when it timed out. Raises InvalidArgument if earlier
-        parties are waiting for a different number of parties.
+        :param timeout_s: seconds to wait for the other parties. None means no limit.
+        :returns: the caller's zero-based index, in order of arrival.
+        :raises DeadlineExceeded: too few parties arrived in time. This party was not counted.
+        :raises Unavailable: no server answered. This party was not counted.
+        :raises ResourceExhausted: the store is full. This party was not counted.
+        :raises UnknownOutcome: the client lost contact with the servers, so this party may have been counted.
+        :raises InvalidArgument: earlier parties are waiting for a different number of parties.
         """
         loop, pauses = asyncio.get_running_loop(), back_off()
         timeout_s = checked_wait(timeout_s)
@@ -102,7 +106,11 @@ class AsyncBarrier:
             reach_by = deadline
 
     async def _take_part(self, lease: int, deadline: float) -> int | None:
-        """Enters the queue with ``lease``, and waits to pass. Returns the party's index, or None if not counted."""
+        """Enters the queue with ``lease``, opens the barrier if enough parties wait, and waits to pass.
+
+        Returns the party's index. Returns None if the party was not counted, because it lost its key or gave up at
+        ``deadline``, a time of the event loop.
+        """
         loop, key = asyncio.get_running_loop(), entry_key(self._name, lease)
         settle_s = self._client.timeout()
         entry = [Op.put(key, b"%d" % self._parties + MEMBER, lease=lease), Op.range(prefix=self._name + b"/")]
@@ -188,10 +196,13 @@ class AsyncBarrier:
 
 
 def _opening_txn(entries: list[KeyValue]) -> tuple[list[Compare], list[Op]]:
-    """Returns the transaction that lets the oldest waiting parties pass.
+    """Returns the conditions and operations that mark ``entries``, the oldest waiting parties, as passed.
 
-    A put with ``ignore_lease`` fails the whole transaction if its key is gone. One condition suffices: every opening
-    takes the oldest entries, so another one that took any of these has also taken the first, or the first was gone.
+    The transaction must fail if any entry is gone or has already passed:
+
+    - A put with ``ignore_lease`` fails the whole transaction if its key is gone.
+    - Every opening takes the oldest entries. If another opening took any of these entries, the first one has passed or
+      is gone, too. So it is enough to check that the first entry is unchanged.
     """
     passed = b"%d passed %%d" % len(entries) + MEMBER
     puts = [Op.put(kv.key, passed % index, ignore_lease=True) for index, kv in enumerate(entries)]

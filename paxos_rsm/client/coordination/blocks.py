@@ -17,7 +17,7 @@ class Block:
 
     caller: object = None
     hold: Any = None
-    """What the block must release."""
+    """The HoldDriver that the block releases when it exits."""
     is_entered = False
 
 
@@ -30,7 +30,10 @@ _thread = _Thread()
 
 
 def entered_block() -> Block:
-    """Returns the block whose ``__enter__`` is running."""
+    """Returns the block that the preceding lookup of ``__exit__`` created. Call it once, in ``__enter__``.
+
+    Returns a new block if there was no lookup, because the program calls ``__enter__`` directly.
+    """
     block, _thread.block = _thread.block, None
     return block or Block()
 

@@ -1,6 +1,7 @@
 """``run_cron``: a timetable whose intervals begin at the times of a cron expression.
 
-The key NAME/cron says since when the last two schedules apply, in lines such as ``1766750400 0 30 2 * * * UTC``.
+The key NAME/cron records when each of the last two schedules took effect, so that no earlier run counts as missed. Each
+line has that time, the expression and the time zone: ``1766750400 0 30 2 * * * UTC``.
 """
 
 import re
@@ -72,7 +73,10 @@ class CronTimetable(Timetable):
         return self._current_ms, self._next_ms
 
     async def next_run(self, timeout_s: float | None = None) -> tuple[ScheduledRun | None, int]:
-        """First reads or records since when this schedule applies, so that no run before that time is made up."""
+        """Like :meth:`Timetable.next_run`, but runs from before this schedule took effect are never due.
+
+        The first call reads that time from NAME/cron, or records the current time there if the schedule is new.
+        """
         now_s = await clock_ms(self._client) // 1000
         if not 0 < self._since_ms // 1000 <= now_s:  # a start in the future comes from a wrong clock
             found = await self._client.api.get(self._cron_key, timeout_s=timeout_s)
@@ -87,7 +91,11 @@ class CronTimetable(Timetable):
         return await super().next_run(timeout_s)
 
     def _may_begin(self, at_ms: int, now_ms: int) -> bool:
-        """Whether the run at ``at_ms`` lies after the start of the schedule. Skips it if it is too late."""
+        """Whether the run scheduled for ``at_ms`` may begin now.
+
+        It must lie after the start of the schedule, and be less than ``max_delay_s`` late. For a run that is too late,
+        the method logs a warning and moves the start past it, so that it warns only once.
+        """
         self._since_ms = min(self._since_ms, now_ms)  # the clock may have been wrong
         if at_ms > self._since_ms and (late_s := (now_ms - at_ms) / 1000) >= self._max_delay_s:
             at = datetime.fromtimestamp(at_ms // 1000, self._zone)
@@ -97,7 +105,10 @@ class CronTimetable(Timetable):
 
 
 def _zone(tz: object) -> tzinfo:
-    """Returns the time zone for ``tz``. Of a pytz zone, which would give wrong offsets, only the name is used."""
+    """Returns the time zone for ``tz``, which is a tzinfo or a name. Raises InvalidArgument if it is unknown.
+
+    A pytz zone would give wrong offsets, so it is looked up again by its name.
+    """
     if isinstance(tz, timezone | ZoneInfo):
         return tz
     with suppress(KeyError, ValueError, OSError):

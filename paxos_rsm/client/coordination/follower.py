@@ -54,7 +54,10 @@ def back_off() -> Iterator[float]:
 
 
 class Follower(Generic[E]):
-    """The copy of one prefix. Its keys are relative to the prefix; bytes that are not UTF-8 become surrogates.
+    """A local copy of the keys below one prefix, which a background task keeps current.
+
+    Invariant: ``copy`` shows the prefix at one revision. It is replaced as a whole and never modified, so other threads
+    need no lock. Its keys are relative to the prefix, and bytes that are not UTF-8 become surrogates.
 
     ``convert`` gets a new version of a key and its present entry, and returns the new entry or None for no entry.
     """
@@ -93,7 +96,10 @@ class Follower(Generic[E]):
         return steady_s() - max(self._read_at, confirmed_at)
 
     async def start(self, timeout_s: float | None, wait: bool = True) -> None:
-        """Follows the keys until :meth:`stop` or the client's end. With ``wait``, first reads them or raises."""
+        """Starts the task that updates the copy until :meth:`stop` is called or the client is closed.
+
+        With ``wait``, first reads all keys, and raises the error if that fails. ``timeout_s`` applies to each page.
+        """
         self.starts_empty = not wait
         if wait:
             await self._read(timeout_s)
@@ -139,6 +145,7 @@ class Follower(Generic[E]):
 
     @property
     def _current_restores(self) -> int:
+        """Number of times that the client has seen its cluster replaced by one restored from a backup."""
         return self._client.core.session.cluster.replacements
 
     def _forked(self) -> None:
@@ -157,7 +164,7 @@ class Follower(Generic[E]):
         return self._is_inherited
 
     def resume(self) -> None:
-        """Starts to follow in a child process, if an event loop runs."""
+        """Restarts the background task in a forked child. Does nothing in other processes, or outside an event loop."""
         is_due = self.is_inherited and self._task is None and not self._client.core.closed
         if is_due and running_loop() is not None:
             self._start_task(is_read=False)

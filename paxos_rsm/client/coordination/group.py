@@ -94,7 +94,11 @@ class AsyncGroup:
     ) -> dict[str, bytes]:
         """Waits until the members, their values or their order differ from ``known``, and returns the members.
 
-        Without ``known`` it waits for the next change. Raises DeadlineExceeded, or Unavailable after :meth:`leave`.
+        :param known: an earlier value of :attr:`members`. Pass it to avoid missing a change. None waits for the next
+            change.
+        :param timeout_s: seconds to wait. None means no limit.
+        :raises DeadlineExceeded: nothing changed in time.
+        :raises Unavailable: the group was left, or the client was closed.
         """
         known = self.members if known is None else known
         # Values of another type would always differ, so a loop of waits would spin.
@@ -105,7 +109,14 @@ class AsyncGroup:
         return self.members
 
     async def join(self, *, timeout_s: float | None = None) -> None:
-        """Registers the member and reads the others. Called by ``async with``. Raises if no server answers in time."""
+        """Registers the member and reads the others. Called by ``async with``.
+
+        If no server answers in time, the call raises Unavailable, DeadlineExceeded or UnknownOutcome, and withdraws the
+        registration.
+
+        :param timeout_s: seconds to wait for each request, by default the client's timeout.
+        :raises InvalidArgument: this object has already joined.
+        """
         reach_s = self._client.timeout(timeout_s)
         if self._follower is not None and not self._follower.is_stopped:
             raise InvalidArgument(f"this object has joined {shown(self._name)} already; leave it first")
@@ -174,7 +185,11 @@ class AsyncGroup:
                 await self._client.api.txn([], [Op.delete(rival.key)], timeout_s=timeout_s)
 
     async def _stay_registered(self) -> bool:
-        """Waits while any process has the member's name, or else registers. Returns False, to be called again."""
+        """Performs one step of keeping the member registered. Always returns False, so that ``Retries`` repeats it.
+
+        If this process or another one has an entry with the member's name, waits until that entry is gone. Otherwise,
+        registers again.
+        """
         if self._lease is not None and self._lease.alive and self._registrations(own=True):
             await self._lease.guard(self._followed.until(lambda: not self._registrations(own=True)))
         elif self._registrations(own=False):

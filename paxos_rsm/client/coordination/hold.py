@@ -44,7 +44,8 @@ class AsyncHold:
     def held(self) -> bool:
         """Whether the lock is held, according to the local clock and the last known state of its key.
 
-        False as soon as ``lost`` is set. In a planned hand-over, :meth:`check` and the token stay valid after that.
+        It becomes False as soon as ``lost`` is set. If the work was only asked to stop, as in a planned hand-over,
+        :meth:`check` and the fencing token stay valid until the release.
         """
         return self._driver.held
 
@@ -65,7 +66,7 @@ class AsyncHold:
 
     @property
     def loss(self) -> LeaseLost | None:
-        """The reason why the hold was lost."""
+        """The reason why the hold was lost, or None if it was not."""
         return self._driver.loss
 
     @property
@@ -83,16 +84,35 @@ class AsyncHold:
         self._driver.check()
 
     async def guard(self, work: Awaitable[T]) -> T:
-        """Awaits ``work``. Cancels it and raises LeaseLost when ``lost`` is set."""
+        """Awaits ``work`` and returns its result. Cancels it and raises LeaseLost when ``lost`` is set."""
         return await self._driver.guard(work)
 
 
 class HoldDriver:
-    """Performs one acquisition of a lock for its owner. :class:`AsyncHold` describes the part that users see."""
+    """One attempt to acquire a lock, from its request until its release. Users see it through :class:`AsyncHold`.
+
+    The driver passes events to a :class:`HoldMachine`, and performs the actions that the machine returns.
+
+    A lock object outlives its holds, and tasks or threads may share it. Suppose that job A loses its hold, job B
+    acquires the same lock object, and A then releases. If that ended B's hold, a third job could enter while B still
+    works. So each attempt has a separate driver, and every release first selects the driver that it means.
+
+    The *owner* is the ``with`` block, caller of ``acquire``, election or runner that started the hold. The driver does
+    not check who calls it. ``owners.py`` selects the driver for a caller, and relies on these invariants:
+
+    1. A driver is admitted at most once, and is never reused. Its token and its loss never describe another hold.
+    2. A driver removes only its own key, so releasing it late or twice cannot end another hold. Holds that share a
+       lease and a name would have the same key, so they take turns (:meth:`_take_turn`).
+    3. A loss is not a release. A lost hold stays in its owner's sets (``listed_in``), so that a late release is not
+       mistaken for that of a live hold. See :meth:`replace` for an owner that acquires again first.
+    4. A forked child owns none of its parent's holds, and never removes their keys.
+
+    Only the client's event loop changes the state. Any thread may read ``held`` and the token, or call :meth:`check`.
+    """
 
     _acquisition: Acquisition
     _key: HoldKey
-    """Both exist while the hold is active. Each time that it enters the queue, it gets a new key."""
+    """``_acquisition`` and ``_key`` exist until :meth:`_forget`. Each retry creates a new ``_key``."""
 
     def __init__(self, claim: HoldRequest, value: bytes) -> None:
         self.lost: asyncio.Event = LossEvent(self.is_overdue)
@@ -159,6 +179,7 @@ class HoldDriver:
         return lease.lost.is_set() or (self._loop is not None and self._loop.time() >= self._hold_until)
 
     def _why_stopped(self) -> LeaseLost:
+        """Returns the error that tells the work why it no longer holds the lock."""
         if self.loss is None and self.is_overdue():
             return LeaseLost(f"{self.claim} is lost: its lease or its max_hold_s has run out")
         return LeaseLost(str(self.loss or f"{self.claim} is not held, or is being handed over"))
@@ -166,7 +187,10 @@ class HoldDriver:
     # ---- for its owner -------------------------------------------------------------------------------------
 
     def start(self, timeout_s: float | None = None, *, waits: bool = True) -> "asyncio.Future[int]":
-        """Begins to acquire, and returns a future for the fencing token. To stop waiting, call :meth:`abandon`."""
+        """Begins to acquire, and returns a future for the fencing token. To stop waiting, call :meth:`abandon`.
+
+        With ``waits=False`` or a timeout of 0, the future fails with Busy instead of waiting for other holders.
+        """
         self._acquisition = Acquisition(self.claim, timeout_s, partial(self.handle, Event.ABORT))
         token = self._acquisition.token
         self._machine.waits = waits and (timeout_s is None or timeout_s > 0)
@@ -180,7 +204,12 @@ class HoldDriver:
         return token
 
     def _take_turn(self, lease: AsyncLease) -> None:
-        """Starts now, waits for its turn, or fails. The caller's lease can have only one key for each lock name."""
+        """Starts a hold that uses the caller's lease, or queues it behind that lease's other holds of this lock.
+
+        The key is NAME/LEASE, so only one of these holds can be in the store at a time. :meth:`_forget` starts the next
+        one. The hold fails if the lease is lost, if another lock object uses the lease for this name, or if it may not
+        wait for an earlier hold.
+        """
         turns = lease.uses.setdefault(self.full_name, OrderedDict())
         other = next((each for each in turns if not each.is_released and each.loss is None), None)
         turns[self] = None
@@ -218,7 +247,11 @@ class HoldDriver:
         return None if key is None else key.removal
 
     def replace(self) -> None:
-        """Ends a lost hold whose owner acquires again. A plain one stays listed, because its release may still come."""
+        """Ends a lost hold because its owner acquires the lock again.
+
+        A hold from ``acquire`` stays in its owner's sets. The job that lost it may still call ``release``, and that
+        call must not be mistaken for a release of the new hold. A block knows its hold, so it needs no such record.
+        """
         self._notify(self.on_lost)  # the timer that reports the loss may be late
         listed_in, self.listed_in = ([], self.listed_in) if self.in_block else (self.listed_in, [])
         self.abandon()
@@ -227,7 +260,10 @@ class HoldDriver:
     def release(
         self, timeout_s: float | None, error_for: ErrorFor = lambda failure: failure
     ) -> Awaitable[None]:
-        """Releases the hold at once. The result is ready when the key is removed, or after ``timeout_s``."""
+        """Releases the hold at once, and returns an awaitable that waits up to ``timeout_s`` for the key's removal.
+
+        ``error_for`` gets the removal's error, or None. It returns the error that the awaitable raises, or None.
+        """
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         timeout_s, lease = self.claim.client.timeout(timeout_s), self.claim.lease
         reset_if_forked()
@@ -251,7 +287,10 @@ class HoldDriver:
         return self.release(None, error_for)
 
     def loss_in_block(self, error: object, raise_if_lost: bool) -> LeaseLost | None:
-        """Logs a loss of the hold. Returns the error to raise, unless the block has failed with ``error``."""
+        """Logs a warning if the hold was lost before its block ended, and returns the error to raise, if any.
+
+        The result is LeaseLost only with ``raise_if_lost``, and only if the block is not already raising ``error``.
+        """
         if self.loss is None or self.is_released:
             return None
         log.warning("%s was lost before its block ended: %s", self.claim, self.loss)
@@ -284,7 +323,7 @@ class HoldDriver:
         self.handle(Event.ABORT, LeaseLost(why))
 
     def report_overdue(self) -> None:
-        """Reports a loss whose timer is late."""
+        """Reports the loss now if the lease or ``max_hold_s`` has run out, but its timer has not fired yet."""
         if self.is_overdue() and self._key.lease.alive:  # ``alive`` itself reports an expired lease
             self._max_hold_expired()
 
@@ -347,6 +386,7 @@ class HoldDriver:
         self._end_activity = self._acquisition.loop.call_later(seconds, call).cancel
 
     def _new_key(self) -> None:
+        """Prepares the key for the next entry into the queue, with a new lease unless the caller supplied one."""
         self._key = HoldKey(self.claim, self.value, self.handle)
         self.lease, self.key = self._key.lease, self._key.key
         if self.claim.lease is None:

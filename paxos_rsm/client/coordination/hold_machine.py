@@ -65,7 +65,7 @@ class HoldEvent(Enum):
     FREE = auto()
     """The queue would admit a new key."""
     BLOCKED = auto()
-    """Others keep a try out."""
+    """Others hold the lock, and the caller does not wait."""
     FAILED = auto()
     """A request has failed, or its outcome is unknown."""
     REMOVED = auto()
@@ -120,7 +120,11 @@ Transition = tuple[HoldState, *tuple[HoldAction, ...]]
 
 
 class HoldMachine:
-    """``waits`` is false for a try. With ``owns_lease``, a waiter that loses its key enters again with a new lease."""
+    """The state of one hold. The module's docstring shows the transitions and lists the invariants.
+
+    ``waits`` is false if the caller takes the lock only when it is free. ``owns_lease`` is false if the caller supplied
+    the lease. A waiter that loses its key enters again with a new lease if it owns the lease, and fails otherwise.
+    """
 
     def __init__(self, *, waits: bool = True, owns_lease: bool = True) -> None:
         self.state = State.NEW
@@ -135,7 +139,10 @@ class HoldMachine:
 
     @property
     def _entry(self) -> HoldAction:
-        """The action that writes the key. A try writes conditionally, until it has had too many conflicts."""
+        """The action that writes the key.
+
+        A caller that does not wait writes it only if the lock is free, until that has failed ``CONFLICTS_MAX`` times.
+        """
         return Action.ENTER if self.waits or self.conflicts >= CONFLICTS_MAX else Action.ENTER_IF_FREE
 
     def _transition(self, event: HoldEvent) -> Transition:

@@ -16,7 +16,7 @@ from paxos_rsm.util.process import process_name
 
 @dataclass(frozen=True, slots=True)
 class HoldRequest:
-    """What a recipe asks for. Each acquisition makes a new hold from it."""
+    """The name and options of a lock or an election. All holds of one lock object share them, as ``claim``."""
 
     client: RecipeClient
     name: bytes

@@ -36,11 +36,14 @@ from paxos_rsm.util.clean_up import is_cancelled, result_of
 SLEEP_S_MAX = 60.0
 """Maximum seconds between two readings of the server's clock, which may be set or drift from the local one."""
 SKEW_MS = 60_000
-"""Milliseconds by which a clock may disagree with the last run, beyond one interval, before it is doubted."""
+"""Milliseconds, beyond one interval, by which a server's clock may differ from the last run before all are asked."""
 EARLY_MS_MAX = 30_000
-"""Maximum milliseconds by which a crontab line may be early. Half a minute is furthest from the times of cron."""
+"""Maximum milliseconds by which a process that cron has started may be early, and still count for the next interval.
+
+Cron starts jobs on full minutes, so half a minute tolerates the most clock skew in both directions.
+"""
 EARLY_SHARE = 0.1
-"""Maximum share of the interval by which a crontab line may be early."""
+"""The same limit as a fraction of the interval. The lower limit applies."""
 
 log = logging.getLogger(__name__)
 
@@ -63,11 +66,15 @@ class ScheduledRun(NamedTuple):
 class Timetable:
     """Decides which run is due, and records its beginning and its end while the caller holds the lock NAME.
 
-    ``repeat``: the next holder repeats a run that was not finished.
+    Each write is conditional on the lock and on the record that was read, so a former holder cannot overwrite the
+    record of a later run. With ``repeat``, the next holder repeats a run that was not finished.
     """
 
     started_at: float | None = None
-    """The loop's time at which a crontab line was started. That moment decides its interval, however long it waits."""
+    """For a process that cron has started, the event loop's time at its start.
+
+    That time selects the interval, however long the process then waits for the lock.
+    """
 
     def __init__(
         self, client: StoreMethods, name: StrOrBytes, interval_s: float, repeat: bool = True
@@ -88,9 +95,10 @@ class Timetable:
         return run._replace(revision=begun.revision)
 
     async def finish(self, run: ScheduledRun) -> bool:
-        """Records that a run is done, and returns True. Idempotent; a cancellation does not stop it.
+        """Records that a run is done. Idempotent, and continues if the caller is cancelled.
 
-        Does nothing if the lock's key is gone. The work may have noticed that before the client, and ended early.
+        Records nothing if the lock's key is gone, because the work may have noticed the loss and ended early. Always
+        returns True, which tells ``Retries.until`` to stop.
         """
         if run.state is not RunState.DONE:
             await result_of(self._client.core.clean_up.keep(self._record(run._replace(state=RunState.DONE))))
@@ -112,7 +120,7 @@ class Timetable:
         if last.revision and abs(now_ms - last.at_ms) > tolerance_ms:
             now_ms = await clock_ms(self._client, median=True)
         is_in_future = last.at_ms > now_ms + tolerance_ms
-        # 2. A crontab line counts from its start, and may be slightly early.
+        # 2. A process that cron has started counts from its start, and may be slightly early.
         if self.started_at is not None:
             now_ms -= int((asyncio.get_running_loop().time() - self.started_at) * 1000)
             now_ms += min(int(self._interval_ms * EARLY_SHARE), EARLY_MS_MAX)
@@ -136,10 +144,14 @@ class Timetable:
         return current_ms, current_ms + self._interval_ms
 
     def _may_begin(self, at_ms: int, now_ms: int) -> bool:
+        """Whether the due run that was scheduled for ``at_ms`` may begin. A subclass overrides this to skip runs."""
         return True
 
     async def _read_last_run(self, timeout_s: float | None) -> ScheduledRun:
-        """Reads the record: seconds, then the state unless the run is done. Without a record, the revision is 0."""
+        """Reads and parses the key NAME/last.
+
+        If it does not exist, returns a finished run at time 0 with revision 0.
+        """
         found = await self._client.api.get(self._key, timeout_s=timeout_s)
         value = b"0" if found.value is None else found.value
         if not (parts := re.fullmatch(rb"(\d{1,15}(?:\.\d+)?)(| running| repeating)", value)):

@@ -27,23 +27,28 @@ _TEXTUAL = (date, time, Decimal, UUID)
 
 
 class JsonCodec:
+    """Converts values of the type ``kind`` to JSON and back. It encodes only values that survive the round trip."""
+
     def __init__(self, kind: Any) -> None:
         """Raises InvalidArgument if JSON cannot express ``kind``."""
         self._kind = kind
         self._records: dict[type, Reader] = {}
         self._has_union = False
-        """Whether the type has a union other than ``X | None``. Another type may then be another member."""
+        """Whether the type has a union other than ``X | None``.
+
+        A value must then be decoded as the type that it had.
+        """
         self._read = self._reader(kind)
 
     def decode(self, data: bytes) -> Any:
-        """Raises ValueError, or whatever the constructor of a class raises."""
+        """Parses JSON into a value of the codec's type. Raises ValueError, or whatever a class's constructor raises."""
         try:
             return self._read(json.loads(data))
         except RecursionError:
             raise ValueError("the value is nested too deeply") from None
 
     def encode(self, value: object) -> bytes:
-        """Raises InvalidArgument for a value that would not come back, or would come back different."""
+        """Returns ``value`` as JSON. Raises InvalidArgument if decoding that JSON would fail or give another value."""
         try:
             if _is_record(self._kind) and not isinstance(value, self._kind):
                 raise TypeError(f"it is a {type(value).__name__}")
@@ -173,7 +178,7 @@ def _is_required(kind: Any, name: str, hint: Any) -> bool:
 
 
 def _parts(value: Any) -> dict[Any, Any] | None:
-    """Returns the fields, entries or items that ``put`` compares one by one. None for other values."""
+    """Returns the fields, entries or items of a record or a container, by name or index. None for other values."""
     if _is_model(kind := type(value)):
         return {name: vars(value).get(name) for name in kind.model_fields} | (value.model_extra or {})
     if is_dataclass(kind):
@@ -184,7 +189,7 @@ def _parts(value: Any) -> dict[Any, Any] | None:
 
 
 def _is_equal(value: Any, decoded: Any) -> bool:
-    """Whether a value without parts has survived encoding and decoding."""
+    """Whether a scalar or a set is unchanged after encoding and decoding."""
     if isinstance(value, Set | list | tuple) and isinstance(decoded, Set | list | tuple):
         return set(value) == set(decoded)  # one of them is a set
     if isinstance(value, time) and value.tzinfo and not getattr(decoded, "tzinfo", None):

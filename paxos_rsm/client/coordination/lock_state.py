@@ -27,7 +27,10 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 _unpinned: ContextVar[Collection["LockState"]] = ContextVar("paxos_rsm unpinned locks", default=())
-"""The targets of ``with`` through which this context has acquired again. Tasks that it started earlier have not."""
+"""The pinned copies (see ``LockState.entered``) through which the current context has acquired the lock again.
+
+In this context, they no longer stand for their block's hold. In tasks that it started earlier, they still do.
+"""
 
 
 class ContenderState(abc.ABC):
@@ -44,7 +47,10 @@ class ContenderState(abc.ABC):
         """Returns the hold that the caller sees. It may be waiting, lost or released."""
 
     def require_hold(self) -> HoldDriver:
-        """Returns the caller's hold, or raises LeaseLost. A hold from before a fork is returned, too."""
+        """Returns the caller's hold, even a lost one. Raises LeaseLost if there is none or it was released.
+
+        A hold inherited through a fork counts as released, but is returned so that its error can name the fork.
+        """
         hold = self.current()
         if hold is None or (hold.is_released and not hold.is_inherited):
             raise LeaseLost(f"{self.claim} is not held")
@@ -63,7 +69,11 @@ class ContenderState(abc.ABC):
         return self.claim.lease if (hold := self.current()) is None else hold.lease
 
     def at_risk(self) -> HoldDriver:
-        """Returns the hold whose ``lost`` event the caller sees: an open or lost one, or else the next one."""
+        """Returns the hold that supplies the caller's ``lost`` event.
+
+        This is the caller's hold if that is waiting, held or lost. Otherwise, the next hold is created in advance, so
+        that an event obtained before ``acquire`` reports the loss of that acquisition.
+        """
         hold = self.current()
         if hold is not None and (hold.loss is not None or hold.is_open):
             return hold
@@ -71,7 +81,11 @@ class ContenderState(abc.ABC):
         return hold
 
     def new_hold(self, value: bytes) -> HoldDriver:
-        """Returns a hold whose key will have ``value``. Reuses the upcoming hold, whose ``lost`` event callers have."""
+        """Returns an unstarted hold whose key will have ``value``.
+
+        If :meth:`at_risk` has created one in advance, returns that one, because callers already have its ``lost``
+        event.
+        """
         with suppress(IndexError):  # other threads pop, too
             if self.upcoming:
                 (hold := self.upcoming.pop()).value = value
@@ -100,6 +114,10 @@ class ElectionState(ContenderState):
 class LockState(ContenderState):
     """The holds and ``with`` blocks of a lock object, which many tasks or threads may share.
 
+    Each attempt gets a new :class:`HoldDriver`. :class:`HoldOwners` and :class:`OpenBlocks` record who started it, so
+    that a release ends the intended hold. ``with lock as mine`` makes a *pinned* copy of this state, which shares those
+    records but refers to the block's hold, whichever task or thread uses it.
+
     A blocking Lock calls :meth:`attempt` and :meth:`entered` in the caller's thread, and changes holds on the loop.
     """
 
@@ -114,7 +132,10 @@ class LockState(ContenderState):
         self._pinned_hold: HoldDriver | None = None
 
     def _pinned(self) -> HoldDriver | None:
-        """Returns the hold for which this copy stands, unless the caller has acquired again; see :meth:`entered`."""
+        """Returns the block's hold if this state belongs to the ``mine`` of ``with lock as mine``, and otherwise None.
+
+        Also returns None to a caller that has since acquired the lock again through ``mine``.
+        """
         reset_if_forked()
         return None if self in _unpinned.get() else self._pinned_hold
 
@@ -125,7 +146,11 @@ class LockState(ContenderState):
         return self._pinned() or super().at_risk()
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
-        """Gives up the caller's hold or wait at once. Returns the pending removal of its key, if there is one."""
+        """Gives up the caller's hold or wait at once. Returns the pending removal of its key, if there is one.
+
+        A wait or a block's hold is ended directly if it belongs to the caller, or to the task that started the caller.
+        A hold from ``acquire`` is selected as for a release without a token.
+        """
         hold, caller, inherited = self.current(), this_caller(), self._holds.inherited() or ()
         # A task that may have been handed a plain acquire must not end its parent's next wait or block.
         within_reach = self._holds.of(caller) if any(map(is_plain, inherited)) else inherited
@@ -187,7 +212,10 @@ class LockState(ContenderState):
         return False
 
     async def _refuse_deadlock(self, acquired: Awaitable[int]) -> int:
-        """Awaits a try by a caller that may block itself. Turns Busy into an error that explains the deadlock."""
+        """Awaits the non-waiting attempt of a caller that already holds the lock, and returns its token.
+
+        Busy means that the caller would have waited for itself, so it becomes an InvalidArgument that says so.
+        """
         with suppress(Busy):
             return await acquired
         raise InvalidArgument(
@@ -239,7 +267,11 @@ def _last(releases: list[T]) -> T | None:
 
 
 class SideState(LockState):
-    """The state of a lock from ``read()`` or ``write()``. All locks of that side share ``holds`` and ``blocks``."""
+    """The state of a lock that a read-write lock's ``read()`` or ``write()`` has returned.
+
+    Each call returns a new lock object, but ``rw.write().release()`` must find the hold of ``rw.write().acquire()``. So
+    all locks of one *side*, reading or writing, also record their holds in the shared ``holds`` and ``blocks``.
+    """
 
     def __init__(
         self, plain: LockState, timeout_s: float | None, holds: HoldOwners, blocks: OpenBlocks, *, reads: bool
@@ -253,6 +285,7 @@ class SideState(LockState):
         self._own_holds = HoldOwners()
 
     def attempt(self) -> tuple[HoldCaller, HoldDriver]:
+        """Also records the attempt for the whole side. From now on, this lock object sees only its own holds."""
         self._holds = self._own_holds
         self._side.note_attempt(*(attempt := super().attempt()))
         return attempt

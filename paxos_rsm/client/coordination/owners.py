@@ -1,16 +1,25 @@
-"""The holds of one lock object: which one a caller may end, and which one it sees.
+"""Decides which hold of a shared lock object a caller may end, and which one it sees.
 
-A hold is ended only by its owner, and nothing is guessed:
+A *caller* is a task or a thread. Its *ancestors* are the callers whose context it has inherited, such as the task that
+started it. A hold is *plain* if it comes from ``acquire`` rather than a ``with`` block. It is *live* until it is lost
+or released.
 
-1. A block ends the hold that it began; see ``blocks.py``. If ``__exit__`` is called directly, it ends the
-   caller's block. If the caller has none, no hold ends until all blocks have exited.
-2. ``release`` ends the hold with the given token, or else the caller's hold. A task that was started after its parent's
-   latest ``acquire`` means that hold, if it is the parent's only live one. Any other caller may mean a plain
-   ``acquire`` that it has inherited, or else any. It may also be late for a lost one. If it could mean several, see
-   ``release_count.py``. A caller may not release after a failed attempt, or after any attempt on an object for which
-   callers have competed.
+A block ends the hold that it began; see ``blocks.py``. If ``__exit__`` is called directly, it ends the caller's block.
+If the caller has none, no hold ends until all blocks have exited.
 
-Seeing ends nothing. A caller sees its own hold, or that of the task that started it, or else the oldest one.
+``release`` follows the first of these rules that applies:
+
+1. With a token, it ends the hold that has this token.
+2. It ends the caller's own hold.
+3. In a task that was started after its parent's latest ``acquire``, it ends that hold, if the parent has no other live
+   one. ``asyncio.shield`` and ``wait_for`` start such tasks.
+4. It is refused after the caller's own attempt has failed. Once callers have competed for the object, it is refused
+   after any attempt by the caller.
+5. It may mean any plain hold of the caller's ancestor, or else of the whole object. It may also be the late release of
+   a lost hold. A single candidate ends at once. For several, see ``release_count.py``.
+
+Properties such as ``held`` end nothing, so their rule is looser. A caller sees its own hold, or that of its ancestor,
+or else the oldest one.
 """
 
 import asyncio
@@ -50,7 +59,10 @@ class HoldCaller:
 _lineage: ContextVar[tuple[HoldCaller, ...]] = ContextVar("paxos_rsm callers", default=())
 """The present caller, then those that started it. A blocking client copies the context to its event loop."""
 _attempted_at: ContextVar[dict[HoldCaller, int]] = ContextVar("paxos_rsm attempts")
-"""The moment of each of these callers' latest attempt. A task does not see those that follow its start."""
+"""The logical time of the latest attempt by each caller in ``_lineage``.
+
+A task has a copy of its parent's context, so it does not see attempts that the parent makes after starting it.
+"""
 
 
 def this_caller() -> HoldCaller:
@@ -66,6 +78,8 @@ def this_caller() -> HoldCaller:
 
 
 class _OpenHolds(HoldSet):
+    """A set of unreleased holds, with the subsets that a release without a token needs."""
+
     def __init__(self) -> None:
         super().__init__()
         self.plain, self.lost = HoldSet(), HoldSet()
@@ -73,6 +87,7 @@ class _OpenHolds(HoldSet):
 
     @property
     def live_count(self) -> int:
+        """Number of holds from ``acquire`` that are neither lost nor released."""
         return len(self.plain) - len(self.lost)
 
 
@@ -87,18 +102,30 @@ class _Attempts(_OpenHolds):
 
 
 class HoldOwners:
-    """Tracks which task or thread owns each hold of one lock object."""
+    """Tracks which task or thread owns each hold of one lock object, and applies the module's rules.
+
+    Ending the wrong hold would admit a second holder while the first still works. So a release that could mean several
+    holds ends none of them, until there have been as many releases as holds.
+
+    This class selects the holds, and :class:`LockState` ends them. A released hold removes itself from all sets.
+    Callers are referenced weakly, so that the records of finished tasks do not accumulate.
+    """
 
     def __init__(self) -> None:
         self._open = _OpenHolds()
         self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
         self._seen: WeakKeyDictionary[HoldCaller, HoldDriver] = WeakKeyDictionary()
-        """What callers without a hold were shown."""
+        """The hold that :meth:`shown` last returned to each caller that has no hold itself."""
         self._count = ReleaseCount()
         self._is_contended = False
+        """Whether two callers have ever held or waited at the same time. Never reset."""
 
     def note_attempt(self, caller: HoldCaller, hold: HoldDriver) -> None:
-        """Records the caller's latest attempt. Runs in the caller, so an attempt that never begins counts as failed."""
+        """Records ``hold`` as the caller's latest attempt, both here and in the context that its new tasks inherit.
+
+        It must run in the caller's task or thread, before :meth:`begin`. An attempt that is cancelled in between then
+        counts as failed, so the caller's ``release`` cannot end another caller's hold.
+        """
         attempts = self._attempts.setdefault(caller, _Attempts())
         if attempts.last is not None and attempts.last.loss is not None:
             attempts.last.successor = hold
@@ -108,7 +135,11 @@ class HoldOwners:
         self._seen.pop(caller, None)
 
     def begin(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
-        """Registers a hold that starts now. ``block`` is its ``with`` block, or None for a plain ``acquire``."""
+        """Registers a hold that starts now. ``block`` is its ``with`` block, or None for a plain ``acquire``.
+
+        An ``acquire`` inside a block that has released its hold becomes that block's new hold. Any other ``acquire``
+        joins the ``plain`` sets when it is admitted, and the ``lost`` sets when it is lost.
+        """
         attempts = self._attempts[caller]
         if len(attempts) > REPLACED_MAX and (oldest := next(iter(attempts))).is_released:
             oldest.abandon()
@@ -135,11 +166,16 @@ class HoldOwners:
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
     def named(self, token: int) -> list[HoldDriver] | None:
-        """Returns the hold with this token."""
+        """Returns the hold that has this fencing token, in a list like :meth:`to_release`. None if there is none."""
         return next(([each] for each in self._open if each.token == token and each.was_admitted), None)
 
     def to_release(self, caller: HoldCaller) -> list[HoldDriver] | None:
-        """Returns the holds that a release without a token ends now, or None if the caller may not release."""
+        """Returns the holds that a release without a token ends now, or None if the caller may not release.
+
+        A release that could mean several holds is only counted, and the result is empty. The release that completes the
+        count returns them all. Until then, a release that could mean both a lost and a live hold raises
+        InvalidArgument, but still counts.
+        """
         count, (sets, is_refused) = self._count, self._meant_by(caller)
         if (first := next(iter(sets[0]), None)) is None:
             return None
@@ -160,7 +196,11 @@ class HoldOwners:
         return []
 
     def _meant_by(self, caller: HoldCaller) -> tuple[list[HoldSet], bool]:
-        """Returns the holds that a release without a token could mean, and whether some are lost and some live."""
+        """Returns the sets of holds that the caller's release without a token could mean, and whether to refuse it.
+
+        The first set has the candidates, and is empty if the caller may not release. If a candidate is live while any
+        plain hold is lost, the lost holds follow as a second set, and the release must be refused.
+        """
         if own := self._own_hold(caller):
             return [HoldSet({own: 0})], False
         holds = self._open
@@ -174,7 +214,11 @@ class HoldOwners:
         return [holds.plain], False
 
     def _own_hold(self, caller: HoldCaller) -> HoldDriver | None:
-        """Returns the caller's latest hold, or the only live hold of a parent that has started it since."""
+        """Returns the hold that certainly belongs to the caller, or None.
+
+        For a caller that has made attempts, this is its latest admitted and unreleased hold. Any other caller gets its
+        parent's latest hold, if that is the parent's only live one and was requested before the caller started.
+        """
         if (own := self._attempts.get(caller)) is not None:
             return next((each for each in reversed(own) if each.was_admitted and not each.is_released), None)
         if (parent := next((each for each in _lineage.get() if each in self._attempts), None)) is None:
@@ -184,7 +228,11 @@ class HoldOwners:
         return holds.last if is_only and _attempted_at.get({}).get(parent, 0) >= holds.last_at else None
 
     def shown(self) -> HoldDriver | None:
-        """Returns the hold that the caller sees: its own, the one it saw last, or the oldest. It may have ended."""
+        """Returns the hold that properties such as ``held`` describe for the current caller. It may have ended.
+
+        This is the hold of the caller or of the task that started it. A caller without one keeps seeing the hold that
+        it saw last, so that it notices a loss. After that hold's release, it sees the oldest one.
+        """
         if (attempts := self.inherited()) is not None:
             if (hold := _admitted_or_first(list(attempts)[::-1])) is not None:
                 return hold
@@ -207,12 +255,17 @@ def is_plain(hold: HoldDriver) -> bool:
 
 
 def _admitted_or_first(holds: list[HoldDriver]) -> HoldDriver | None:
+    """Returns the first unreleased hold, preferring one that was admitted to one that still waits."""
     first = next((each for each in holds if not each.is_released), None)
     return next((each for each in holds if each.was_admitted and not each.is_released), first)
 
 
 class OpenBlocks:
-    """The blocks of one lock object that have begun, and whose holds have not been ended."""
+    """The blocks of one lock object that have begun, and whose holds have not been ended.
+
+    Each exit ends the hold of its own block. An exit that cannot be matched to a block is only counted, and the holds
+    end when there have been as many exits as blocks. So no hold ends while its block may still be running.
+    """
 
     def __init__(self) -> None:
         self._blocks: dict[Block, None] = {}
@@ -224,7 +277,11 @@ class OpenBlocks:
         self._blocks[block] = None
 
     def exit(self, block: Block, caller: HoldCaller) -> list[HoldDriver]:
-        """Returns the holds to end. After a direct call of ``__exit__``, ``block`` is unknown; uses the caller's."""
+        """Records the exit of a block, and returns the holds to end.
+
+        If the program calls ``__exit__`` directly, ``block`` was never entered, so the caller's innermost block exits
+        instead. If the caller has none, the exit is counted as unknown; see :meth:`remove`.
+        """
         if block not in self._blocks and (entered := self._entered()):
             block = next((each for each in reversed(entered) if each.caller is caller), block)
             self._unknown_exits += block not in self._blocks
@@ -233,7 +290,11 @@ class OpenBlocks:
         return self.remove(block)
 
     def remove(self, block: Block) -> list[HoldDriver]:
-        """Removes ``block``, and all others if each has had an anonymous exit. Returns their holds. Idempotent."""
+        """Removes ``block``, and returns the holds to end. Idempotent.
+
+        If there have been as many unknown exits as there are other entered blocks, all of those have exited. They are
+        then removed, too.
+        """
         ended = [block] if block in self._blocks else []
         if self._unknown_exits:
             others = [each for each in self._entered() if each is not block]

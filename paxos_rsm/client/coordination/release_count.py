@@ -1,6 +1,7 @@
-"""Counts the releases that could mean several holds. No hold ends until each has had a release.
+"""Counts the releases without a token that could mean several holds.
 
-A release is recorded as its moment and the sets that it could mean. Copying the sets would take quadratic time.
+Suppose that two holds are open, and a thread that owns neither calls ``release()``. Ending either hold could take the
+lock from a job that is still working. So both stay until a second release arrives, and then both end.
 """
 
 import itertools
@@ -15,7 +16,10 @@ moments = itertools.count(1)
 
 
 class HoldSet(OrderedDict[HoldDriver, int]):
-    """Unreleased holds and the moments of their addition. The event loop changes it, so threads iterate over a copy."""
+    """An ordered set of unreleased holds, which maps each to the logical time at which it was added.
+
+    A hold removes itself when it is released. That happens on the event loop, so other threads iterate over a copy.
+    """
 
     def add(self, hold: HoldDriver) -> None:
         if hold not in self:
@@ -24,14 +28,26 @@ class HoldSet(OrderedDict[HoldDriver, int]):
 
 
 class CountedRelease(NamedTuple):
+    """A release without a token: the sets of holds that it could mean, and its logical time.
+
+    The sets keep changing, because copying them for each release would take quadratic time.
+    """
+
     sets: list[HoldSet]
     moment: int
 
     def could_mean(self, hold: HoldDriver) -> bool:
+        """Whether ``hold`` is in one of the sets, and was already there at the time of this release."""
         return any(hold in each and each[hold] < self.moment for each in self.sets)
 
 
 class ReleaseCount:
+    """The ambiguous releases of one lock object that have not ended a hold yet.
+
+    The ``accepted`` releases returned normally. The ``refused`` ones raised InvalidArgument, but count as well, because
+    their callers have finished their work. A caller may retry a refused release, which must not count twice.
+    """
+
     def __init__(self) -> None:
         self.accepted: list[CountedRelease] = []
         self.refused: list[CountedRelease] = []
@@ -39,13 +55,21 @@ class ReleaseCount:
         """The holds that the last count has found. Another count is useless until there are as many releases."""
 
     def cancel_refused(self, hold: HoldDriver) -> None:
-        """Forgets the refused releases that could have meant ``hold``. Its release may be a retry of any of them."""
+        """Stops counting the refused releases that could have meant ``hold``, which is now being released.
+
+        This release may be the retry of a refused one. Counting both could end another caller's hold.
+        """
         kept = [each for each in self.refused if not each.could_mean(hold)]
         if len(kept) < len(self.refused):
             self.refused, self._meant = kept, HoldSet()
 
     def completed_by(self, last: CountedRelease) -> list[HoldDriver]:
-        """Returns the holds to end, the live ones last, if each has had a release with ``last``."""
+        """Returns the holds to end if the release ``last`` completes the count, and otherwise an empty list.
+
+        The count is complete when there are as many releases as holds that they could mean. It is then reset, and the
+        result lists lost holds before live ones. If a refused release was counted, the live holds are also marked as
+        lost, in case their work is still running.
+        """
         if len(self.accepted) + len(self.refused) + 1 < max(map(len, [self._meant, *last.sets])):
             return []
         self.accepted = [

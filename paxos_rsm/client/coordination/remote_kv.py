@@ -40,6 +40,7 @@ class RemoteKv:
         return response
 
     async def candidates(self, name: bytes) -> tuple[Iterable[pb.KeyValue], int]:
+        """Returns all entries in the queue of ``name``, and the revision at which they were read."""
         scan = self._client.api.scan(prefix=name + b"/", timeout_s=self._timeout_s)
         entries = [_message(kv) async for kv in scan if is_queue_entry(name, kv.key, kv.lease)]
         return entries, scan.revision
@@ -58,6 +59,7 @@ class RemoteKv:
                         return
 
     async def changes(self, key: bytes, end: bytes, after: int) -> AsyncGenerator[pb.KeyValue, None]:
+        """Yields each change to the key range after the revision ``after``. Ends if that history is compacted."""
         with suppress(Compacted):
             async with self._client.api.watch(
                 key, end=end or None, start_revision=after + 1, timeout_s=self._timeout_s

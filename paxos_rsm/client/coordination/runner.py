@@ -89,7 +89,11 @@ async def outlast(running: "Collection[asyncio.Future[Any]]") -> None:
 
 
 class Runner:
-    """One call of a method such as ``run_as_leader``. ``parameters`` names the arguments of ``work``."""
+    """Manages one call of a method such as ``run_as_leader``: it takes locks, and starts and stops ``work``.
+
+    Invariant: the runner never releases a lock while ``work`` still runs under it. If ``work`` does not stop within
+    ``grace_s``, the runner lets the lock expire instead. ``parameters`` names the arguments that ``work`` must accept.
+    """
 
     WRONG_KIND = "AsyncClient needs a coroutine function as work; define it with async def, or use Client"
 
@@ -158,9 +162,10 @@ class Runner:
             raise error
 
     async def outcome_of(self, loop: Loop) -> BaseException | None:
-        """Like :meth:`run`, but returns the error. A SystemExit would end the event loop of a Client.
+        """Like :meth:`run`, but returns the error instead of raising it.
 
-        A cancellation ends only the wait. The caller must then call :meth:`end`.
+        A blocking Client raises the error in the caller's thread, because a SystemExit would end its event loop. A
+        cancellation ends only this wait, so the caller must then call :meth:`end`.
         """
         core = self.client.core
         if core.closed or not core.takes_runners:
@@ -180,7 +185,10 @@ class Runner:
             self._error = self._error or task.exception()
 
     def stop(self, error: BaseException | None = None) -> None:
-        """Begins to end the call, which then raises ``error``. From now on, ``work`` has ``grace_s`` to return."""
+        """Cancels the runner's loop without waiting for it. From now on, ``work`` has ``grace_s`` to return.
+
+        :meth:`run` then raises ``error``, unless an earlier error was recorded.
+        """
         self._error = self._error or error
         if self._task is not None and self._grace is None and self._task.cancel():
             self._grace = self._task.get_loop().call_later(self._grace_s, self.give_up)
@@ -202,6 +210,7 @@ class Runner:
                     lock.lease.forget()
 
     def _log_late(self, error: BaseException | None) -> None:
+        """Logs an exception that ``work`` raised after :meth:`give_up` had stopped waiting for it."""
         if error is not None and not isinstance(error, asyncio.CancelledError):
             log.warning("the abandoned work of %s failed: %r", self._label, error, exc_info=error)
 
@@ -219,10 +228,13 @@ class Runner:
             await lock.end_block(None, raise_if_lost=False)
 
     async def work(self, lock: HoldDriver, *arguments: object, interval_s: float | None = None) -> bool:
-        """Calls ``work``, and returns whether it has finished. Work that was told to stop may be incomplete.
+        """Calls the user's ``work`` once under ``lock``. Returns True if it finished while the lock was held.
 
-        Transient errors are logged, and others end the call. A run with an ``interval_s`` is finished by any error.
-        A cancellation tells ``work`` to stop, and is not raised. The caller checks :func:`is_cancelled`.
+        If the lock is lost or this task is cancelled, tells ``work`` to stop, waits for it, and returns False. The
+        cancellation is not raised, so the caller must check :func:`is_cancelled`.
+
+        A transient error from ``work`` is logged, and any other error stops the runner. Scheduled runs, which pass
+        ``interval_s``, differ: any exception is only logged, and the run counts as finished.
         """
         if self._grace is not None:
             raise asyncio.CancelledError  # no new work while the call ends

@@ -109,7 +109,7 @@ class _LiveMapping(Mapping[str, T]):
         """The thread or task that runs the callbacks, by process."""
 
     def _resume(self) -> None:
-        """Follows the prefix in a child process, too."""
+        """Restarts the updates of the view in a forked child."""
         self._follower.resume()
 
     @abstractmethod
@@ -190,9 +190,11 @@ class _LiveMapping(Mapping[str, T]):
         return (old := known._entries) is not self._follower.entries and old != self._follower.entries  # noqa: SLF001
 
     def _due_callbacks(self) -> list[object]:
+        """Returns the keys in ``_callbacks`` of the callbacks that have not seen the current state."""
         return [token for token in self._callbacks.copy() if self._differs_from(self._reported[token])]
 
     def _run_callbacks(self) -> Iterator[object]:
+        """Calls each callback with the changes that it has not seen. Yields the results, which may be awaitable."""
         tokens, after = list(self._callbacks), self.snapshot()
         for token in tokens:
             # First, so that a child forked by a callback does not repeat it.
@@ -234,13 +236,20 @@ class AsyncLiveView(_LiveMapping[T]):
     async def put(self, key: StrOrBytes, value: T, *, timeout_s: float | None = None) -> None:
         """Writes a key, and returns when this view shows the value or a later one.
 
-        Raises InvalidArgument if the value would come back different, as a masked secret does.
+        :param key: the key, without the view's prefix.
+        :param value: a value of the view's type.
+        :raises InvalidArgument: the value does not fit the type, or would be read back changed, as a masked secret is.
+        :raises UnknownOutcome: the key may have been written, or was written but is not yet visible in the view.
+        :raises Unavailable: the view is closed, or no server is reachable. Nothing was written.
         """
         data = to_bytes(value, "a value") if self._codec is None else self._codec.encode(value)  # type: ignore[arg-type]
         await self._write(Op.put(self._key(key), data), timeout_s)
 
     async def delete(self, key: StrOrBytes, *, timeout_s: float | None = None) -> bool:
-        """Deletes a key, and waits until this view reflects the deletion. Returns whether the key existed."""
+        """Deletes a key, and waits until this view reflects the deletion. Returns whether the key existed.
+
+        ``key`` does not include the view's prefix. See :meth:`put` for the errors.
+        """
         return bool(await self._write(Op.delete(self._key(key)), timeout_s))
 
     async def wait(
@@ -248,8 +257,11 @@ class AsyncLiveView(_LiveMapping[T]):
     ) -> ViewChange[T]:
         """Waits until the view differs from the snapshot ``known``, or from its current state.
 
-        To avoid missing a change, pass the previous change's ``after`` snapshot. Raises DeadlineExceeded, or
-        Unavailable if the view is closed.
+        :param known: an earlier snapshot. To avoid missing a change, pass the previous change's ``after``.
+        :param timeout_s: seconds to wait. None means no limit.
+        :returns: the snapshots before and after the change, and the keys that differ.
+        :raises DeadlineExceeded: nothing changed in time.
+        :raises Unavailable: the view is closed.
         """
         before = self.snapshot() if known is None else known
         if type(before) is not ViewSnapshot:
