@@ -34,7 +34,7 @@ SAMPLE_S = 0.01
 TIMEOUT_S = 300.0
 SERVER = """
 import pathlib, runpy, sys
-from paxos_rsm.util import memory_limit
+from paxos_rsm.util.os import memory_limit
 memory_limit.ROOT = pathlib.Path(sys.argv.pop(1))
 runpy.run_module("paxos_rsm.cli", run_name="__main__")
 """

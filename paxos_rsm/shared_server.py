@@ -38,12 +38,13 @@ from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError, StorageError
 from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
 from paxos_rsm.server.shared_process import SOCKET_NAME, as_record, object_in, settings_of
-from paxos_rsm.util import file_io, interpreter, system
+from paxos_rsm.util import interpreter
 from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.util.logging import STANDARD, fields_text
+from paxos_rsm.util.os import file_io, system
+from paxos_rsm.util.os.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.util.os.spool import Spool
 from paxos_rsm.util.printable import printable
-from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
-from paxos_rsm.util.spool import Spool
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.unix_sockets import short_path
 

@@ -20,7 +20,7 @@ def main() -> None:
         sys.exit()
     # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
     gc.set_threshold(IMPORTED_OBJECTS_MAX)
-    from paxos_rsm.util.process import open_standard_streams  # late: the quick answer keeps no file open
+    from paxos_rsm.util.os.process import open_standard_streams  # late: the quick answer keeps no file open
 
     open_standard_streams()
     atexit.register(gc.freeze)  # otherwise the interpreter collects them one by one before it exits

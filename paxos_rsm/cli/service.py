@@ -15,7 +15,7 @@ from paxos_rsm.cli.output import warn
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.settings.definitions import IDENTITY
 from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE, variables_in
-from paxos_rsm.util import accounts, system
+from paxos_rsm.util.os import accounts, system
 
 
 @contextmanager

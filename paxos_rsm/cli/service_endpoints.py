@@ -10,8 +10,8 @@ from click.core import ParameterSource
 
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.value_types import parse_endpoints
-from paxos_rsm.util import system
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, socket_path
+from paxos_rsm.util.os import system
 
 if TYPE_CHECKING:
     from paxos_rsm.settings.definitions import ServerConfig

@@ -14,8 +14,8 @@ from inspect import signature
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
 from paxos_rsm.errors import ClientError, Unavailable, UnknownOutcome
-from paxos_rsm.util.forks import after_fork, close_in_children, reset_if_forked, this_process
-from paxos_rsm.util.process import after_exit_handlers, at_end_of_worker, reserve_standard_descriptors
+from paxos_rsm.util.os.forks import after_fork, close_in_children, reset_if_forked, this_process
+from paxos_rsm.util.os.process import after_exit_handlers, at_end_of_worker, reserve_standard_descriptors
 
 P = ParamSpec("P")
 A = TypeVar("A")

@@ -3,7 +3,7 @@
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.core.replica.api import PeersView
 from paxos_rsm.settings.definitions import Tuning
-from paxos_rsm.util.memory_limit import memory_limit_bytes
+from paxos_rsm.util.os.memory_limit import memory_limit_bytes
 
 OVERHEAD_BYTES = 512 << 20
 """Bytes for the interpreter, the clients, and the log of a small store."""

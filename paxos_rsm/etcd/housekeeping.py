@@ -40,7 +40,7 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.settings.definitions import Tuning
-from paxos_rsm.util.heap import return_free_memory
+from paxos_rsm.util.os.heap import return_free_memory
 
 log = logging.getLogger(__name__)
 

@@ -28,8 +28,8 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.util.forks import after_fork, this_process
-from paxos_rsm.util.steady_clock import steady_s
+from paxos_rsm.util.os.forks import after_fork, this_process
+from paxos_rsm.util.os.steady_clock import steady_s
 
 T = TypeVar("T")
 

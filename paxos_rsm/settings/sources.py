@@ -24,9 +24,9 @@ from paxos_rsm.settings.etcd_flags import (
 )
 from paxos_rsm.settings.values import is_unset
 from paxos_rsm.settings.variable_slips import slip_in_value, slips_in_file
-from paxos_rsm.util import system
-from paxos_rsm.util.home import with_home
 from paxos_rsm.util.missing_packages import remedy
+from paxos_rsm.util.os import system
+from paxos_rsm.util.os.home import with_home
 from paxos_rsm.util.spelling import nearest
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.util.text_files import listed, open_text, unquoted

@@ -23,8 +23,8 @@ from functools import partial
 from typing import Any, TextIO
 
 from paxos_rsm.errors import ConfigError, InvalidArgument
-from paxos_rsm.util.home import with_home
-from paxos_rsm.util.outputs import AppendedFile, spooled_file
+from paxos_rsm.util.os.home import with_home
+from paxos_rsm.util.os.outputs import AppendedFile, spooled_file
 
 log = logging.getLogger(__name__)
 

@@ -25,7 +25,7 @@ def encoding_of(first: bytes) -> str:
 
 def open_text(path: str | os.PathLike[str]) -> TextIO:
     """Opens a text file or a pipe, and detects its encoding. Raises OSError."""
-    from paxos_rsm.util.special_files import open_input  # clients do not need it
+    from paxos_rsm.util.os.special_files import open_input  # clients do not need it
 
     with open_input(path) as file:
         data = file.read()

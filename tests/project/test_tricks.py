@@ -11,7 +11,7 @@ These tricks remain too, but no test finds new ones of their kind:
 - ``objects/codec`` evaluates annotations in ``__init__``, and reads internals of attrs, msgspec and pydantic, which
   have no public way to support their classes as state.
 - ``util/structs.py`` compiles constructors on first use, which saves a fourth of a server's start.
-- ``util/forks.py`` pauses the client's loop around a fork, so that a child cannot corrupt a connection.
+- ``util/os/forks.py`` pauses the client's loop around a fork, so that a child cannot corrupt a connection.
 - ``lab`` patches clocks, sockets, threads and code objects, so that unmodified programs are simulated and counted.
 """
 
@@ -33,7 +33,7 @@ ALLOWED = {
     "client/coordination/view.py": (FINALIZER, "stops the stream of a dropped view"),
     "client/kv/txn.py": (FINALIZER, "warns of a transaction that was never sent"),
     "client/watches/watch.py": (FINALIZER, "stops the stream of a dropped watch"),
-    "util/process.py": (FINALIZER, "closes clients after all exit handlers, which may still use them"),
+    "util/os/process.py": (FINALIZER, "closes clients after all exit handlers, which may still use them"),
     # The command line
     "cli/jobs/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),
     "cli/jobs/windows_job.py": (CTYPES, "Python has no wrapper for job objects"),
@@ -41,12 +41,12 @@ ALLOWED = {
     # Servers
     "machines/slices.py": (FINALIZER, "releases the view of an abandoned snapshot"),
     "server/signals.py": (FRAMES, "prints where each task waits, on request"),
-    "util/accounts.py": (CTYPES, "Python has no wrapper for capset"),
-    "util/heap.py": (
+    "util/os/accounts.py": (CTYPES, "Python has no wrapper for capset"),
+    "util/os/heap.py": (
         CTYPES,
         "returns memory without the pause of malloc_trim; --return-free-memory turns it off",
     ),
-    "util/optional_calls.py": (CTYPES, "Python has no wrappers for adjtimex and sched_setattr"),
+    "util/os/optional_calls.py": (CTYPES, "Python has no wrappers for adjtimex and sched_setattr"),
     "util/tls/tls.py": (
         PRIVATE,
         "revocation needs the verified chain, which is public only from Python 3.13",

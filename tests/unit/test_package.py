@@ -64,14 +64,15 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
     assert mine == {"client", "rpc", "wire", "_proto", "errors", "util"}
-    util = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.util.")}
+    util = {name.split(".", 2)[2] for name in with_both if name.startswith("paxos_rsm.util.")}
     assert util == {
         "addresses",
         "arguments",
-        "forks",
         "key_ranges",
         "loop_clock",
-        "process",
+        "os",
+        "os.forks",
+        "os.process",
         "structs",
         "text_files",
         "varint",

@@ -20,7 +20,7 @@ from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
 from paxos_rsm.server.monitoring.problems import DISK_FREE_BYTES, REMEDIES, problems_of
-from paxos_rsm.util import accounts, file_io, optional_calls, resources
+from paxos_rsm.util.os import accounts, file_io, optional_calls, resources
 from paxos_rsm.util.tls.certificates import end_of
 
 SYNCS = 100

@@ -31,7 +31,7 @@ from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.client.transport.endpoints import Endpoint, address_of, endpoints_of_members
 from paxos_rsm.errors import ClientError
 from paxos_rsm.util.addresses import socket_path
-from paxos_rsm.util.special_files import is_stream, open_input
+from paxos_rsm.util.os.special_files import is_stream, open_input
 
 PACKAGES = (
     "grpcio",

@@ -25,7 +25,7 @@ import sys
 from contextlib import suppress
 
 from paxos_rsm.cli.jobs.job import EXIT_POLL_S, ShellJob, start_job
-from paxos_rsm.util.steady_clock import steady_s
+from paxos_rsm.util.os.steady_clock import steady_s
 
 ENDING_SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGALRM")
 """The signals that people and supervisors use to end a process."""

@@ -21,7 +21,7 @@ from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.cli.usage import HelpfulGroup
 from paxos_rsm.cli.value_types import DURATION
 from paxos_rsm.errors import HistoryError
-from paxos_rsm.util.special_files import STDIN, is_stream
+from paxos_rsm.util.os.special_files import STDIN, is_stream
 
 if TYPE_CHECKING:
     from paxos_rsm.checker import Model, Operation, Result

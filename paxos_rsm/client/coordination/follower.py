@@ -31,8 +31,8 @@ from paxos_rsm.client.watches.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, Unavailable
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait
-from paxos_rsm.util.forks import after_fork, reset_if_forked
-from paxos_rsm.util.steady_clock import steady_s
+from paxos_rsm.util.os.forks import after_fork, reset_if_forked
+from paxos_rsm.util.os.steady_clock import steady_s
 
 E = TypeVar("E")
 

@@ -23,7 +23,7 @@ from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.locking.kept_alive import LossEvent, guarded
-from paxos_rsm.util.forks import reset_if_forked, set_inherited
+from paxos_rsm.util.os.forks import reset_if_forked, set_inherited
 
 T = TypeVar("T")
 ErrorFor = Callable[[ClientError | None], ClientError | None]

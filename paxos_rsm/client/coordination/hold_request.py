@@ -10,8 +10,8 @@ from paxos_rsm.errors import Busy, InvalidArgument
 from paxos_rsm.locking.admission import FIRST, READING, Admission, unmarked
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait, is_seconds
+from paxos_rsm.util.os.process import process_name
 from paxos_rsm.util.printable import printable
-from paxos_rsm.util.process import process_name
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument, LeaseLost
 from paxos_rsm.locking.admission import Admission
 from paxos_rsm.util.arguments import checked_flag
-from paxos_rsm.util.forks import reset_if_forked
+from paxos_rsm.util.os.forks import reset_if_forked
 
 T = TypeVar("T")
 

@@ -28,7 +28,7 @@ from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, Unk
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import check_callback
 from paxos_rsm.util.clean_up import without_stray_cancellation
-from paxos_rsm.util.forks import this_process
+from paxos_rsm.util.os.forks import this_process
 
 T = TypeVar("T")
 

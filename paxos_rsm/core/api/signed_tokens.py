@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.checks import auth_token_options
-from paxos_rsm.util.special_files import open_input
+from paxos_rsm.util.os.special_files import open_input
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.util.units import parse_duration_ms
 from paxos_rsm.wire.codes import StatusCode, StatusError

@@ -11,7 +11,7 @@ from paxos_rsm.core.datadir.initial import INITIAL_NAME
 from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME
 from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryUnusable
-from paxos_rsm.util import accounts
+from paxos_rsm.util.os import accounts
 
 _NAMES = (IDENTITY_NAME, "LOCK", INITIAL_NAME, LOG_NAME, SNAPSHOTS_NAME)
 

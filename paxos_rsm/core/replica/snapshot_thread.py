@@ -8,7 +8,7 @@ from time import thread_time
 from typing import Any
 
 from paxos_rsm.core.replica.snapshot_keeper import Done, Work
-from paxos_rsm.util.threads import in_thread
+from paxos_rsm.util.os.threads import in_thread
 
 SLICE_S = 0.005
 """Seconds of serializing at a time. A client's command is delayed by about as much at most."""

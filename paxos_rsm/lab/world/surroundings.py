@@ -39,10 +39,10 @@ from paxos_rsm.lab.engine.loop import CURRENT
 from paxos_rsm.lab.engine.machine import EPOCH_S
 from paxos_rsm.lab.world.not_simulated import NotSimulated
 from paxos_rsm.lab.world.sockets import SimulatedSocket, WorldLoop
-from paxos_rsm.util import resources
-from paxos_rsm.util.heap import return_free_memory
-from paxos_rsm.util.memory_limit import memory_limit_bytes
-from paxos_rsm.util.process import process_name
+from paxos_rsm.util.os import resources
+from paxos_rsm.util.os.heap import return_free_memory
+from paxos_rsm.util.os.memory_limit import memory_limit_bytes
+from paxos_rsm.util.os.process import process_name
 from paxos_rsm.util.tls import tls
 
 SIMULATION = "paxos_rsm.lab.world", "paxos_rsm.lab.engine"

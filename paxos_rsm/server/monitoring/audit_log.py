@@ -25,8 +25,8 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv import types as kv
-from paxos_rsm.util.home import with_home
-from paxos_rsm.util.outputs import AppendedFile
+from paxos_rsm.util.os.home import with_home
+from paxos_rsm.util.os.outputs import AppendedFile
 
 WAITING_MAX = 100_000
 """Maximum number of lines that wait for the disk."""

@@ -27,7 +27,7 @@ from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.server.monitoring.object_figures import ObjectFigures
 from paxos_rsm.server.monitoring.slow_requests import WAITING, WITHOUT_RESULT
 from paxos_rsm.util.histogram import Histogram
-from paxos_rsm.util.memory_limit import memory_limit_bytes
+from paxos_rsm.util.os.memory_limit import memory_limit_bytes
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import RpcMethod

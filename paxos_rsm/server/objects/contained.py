@@ -39,7 +39,7 @@ from paxos_rsm.objects.state.stack import LARGE_STACK
 from paxos_rsm.server.objects import worker
 from paxos_rsm.server.objects.garbage import YoungCollections
 from paxos_rsm.server.objects.worker import LENGTH, LOADING, LOG_RECORD, NO_JOB, WorkerProgress, message
-from paxos_rsm.util.memory_limit import memory_limit_bytes
+from paxos_rsm.util.os.memory_limit import memory_limit_bytes
 
 REMEMBERED_S = 60.0
 """Seconds during which a call that ran out of time fails at once, because its caller may retry."""

@@ -32,7 +32,7 @@ from paxos_rsm.objects.machine.executor import JobKind, Speculation
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.server.objects.garbage import PYTHON_THRESHOLDS
 from paxos_rsm.server.objects.worker_memory import WorkerMemory
-from paxos_rsm.util.resources import descriptors
+from paxos_rsm.util.os.resources import descriptors
 
 LENGTH = Struct(">Q")
 """Precedes each message between server and worker."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util.special_files import open_input
+from paxos_rsm.util.os.special_files import open_input
 
 if TYPE_CHECKING:
     from cryptography import x509

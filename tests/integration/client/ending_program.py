@@ -15,7 +15,7 @@ import threading
 
 from paxos_rsm import AsyncClient, Client
 from paxos_rsm.recipes import Semaphore
-from paxos_rsm.util.process import after_exit_handlers
+from paxos_rsm.util.os.process import after_exit_handlers
 from tests.integration.waiting import eventually
 
 ENDPOINT, ENDING = sys.argv[1:]

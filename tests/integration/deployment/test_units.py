@@ -14,7 +14,7 @@ import pytest
 from paxos_rsm import Client, Tls
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.testing import PortHolder
-from paxos_rsm.util import optional_calls
+from paxos_rsm.util.os import optional_calls
 from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.test_container import instructions
@@ -184,7 +184,7 @@ def test_the_unit_lets_a_server_ask_about_the_clock(host):
     ask = (
         sys.executable,
         "-c",
-        "from paxos_rsm.util import optional_calls; print(optional_calls.clock_is_synchronised())",
+        "from paxos_rsm.util.os import optional_calls; print(optional_calls.clock_is_synchronised())",
     )
     assert host.service(SERVER).run(*ask) == f"{optional_calls.clock_is_synchronised()}\n"
     assert host.service(KILLING).run(*ask) == "None\n"

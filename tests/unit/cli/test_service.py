@@ -28,7 +28,7 @@ def settings(tmp_path, monkeypatch):
     """Installs SETTINGS as the settings file of the systemd service."""
     file = tmp_path / "paxos-rsm"
     file.write_bytes(SETTINGS.encode())
-    monkeypatch.setattr("paxos_rsm.util.system.SERVICE_SETTINGS", str(file))
+    monkeypatch.setattr("paxos_rsm.util.os.system.SERVICE_SETTINGS", str(file))
     monkeypatch.chdir(tmp_path)
     return file
 

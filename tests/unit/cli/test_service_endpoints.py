@@ -10,7 +10,7 @@ USING = "using the cluster of the service"
 def test_the_service_is_asked_unless_endpoints_are_given(server, tmp_path, monkeypatch):
     file = tmp_path / "paxos-rsm"
     file.write_text(f"PAXOS_RSM_DATA_DIR={tmp_path}\nPAXOS_RSM_LISTEN_CLIENT_URLS=http://{server.endpoint}\n")
-    monkeypatch.setattr("paxos_rsm.util.system.SERVICE_SETTINGS", str(file))
+    monkeypatch.setattr("paxos_rsm.util.os.system.SERVICE_SETTINGS", str(file))
     monkeypatch.setattr(service_endpoints, "_is_listening", lambda timeout_s: False)
     found = run("status")
     assert USING in found.stderr

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.errors import LeaseLost, Unavailable
 from paxos_rsm.locking import kept_alive
 from paxos_rsm.locking.kept_alive import KeptAlive
-from paxos_rsm.util.steady_clock import steady_s
+from paxos_rsm.util.os.steady_clock import steady_s
 from tests.stage import until
 
 

@@ -14,7 +14,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free
-from paxos_rsm.util import resources
+from paxos_rsm.util.os import resources
 from paxos_rsm.wire.server_call import RpcMethod
 from tests.support.network import refuse_binds, unknown_names
 

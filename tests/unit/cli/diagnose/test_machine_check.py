@@ -10,7 +10,7 @@ from paxos_rsm.cli.diagnose.machine_check import check_certificate, check_direct
 from paxos_rsm.cli.failures import BadInput
 from paxos_rsm.core.replica.forked_logs import LogForked
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util import file_io, optional_calls, resources
+from paxos_rsm.util.os import file_io, optional_calls, resources
 from paxos_rsm.util.tls.certificates import end_of
 from tests.support.certificates import EXPIRED_DAYS, Authority
 from tests.unit.cli.admin.test_verify import damage, directory, opened  # noqa: F401  a fixture

@@ -138,7 +138,7 @@ def test_a_signal_raises_in_the_block_and_the_old_handler_is_restored():
 
 
 def test_a_repeated_sigterm_does_not_abort_the_shutdown(monkeypatch):
-    monkeypatch.setattr("paxos_rsm.util.process.REPEAT_S", 600)
+    monkeypatch.setattr("paxos_rsm.util.os.process.REPEAT_S", 600)
     before = signal.getsignal(signal.SIGTERM)
     try:
         with raising_on_signals():

@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.core.datadir.owners import check_owners
 from paxos_rsm.errors import DirectoryUnusable
-from paxos_rsm.util import accounts
+from paxos_rsm.util.os import accounts
 from tests.unit.cli.helpers import run
 
 OWNER = 54_321

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.util import file_io
+from paxos_rsm.util.os import file_io
 
 
 @pytest.fixture

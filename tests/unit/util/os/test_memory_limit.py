@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from paxos_rsm.util import memory_limit
+from paxos_rsm.util.os import memory_limit
 
 MACHINE = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 V1 = "5:cpu,cpuacct:/other\n4:memory:/a/b\n0::/\n"

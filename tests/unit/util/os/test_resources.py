@@ -3,7 +3,7 @@
 import os
 import resource
 
-from paxos_rsm.util import resources
+from paxos_rsm.util.os import resources
 
 
 def test_memory_is_reported_in_bytes_on_every_platform(monkeypatch):

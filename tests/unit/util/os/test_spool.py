@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.util import spool
-from paxos_rsm.util.spool import Spool
+from paxos_rsm.util.os import spool
+from paxos_rsm.util.os.spool import Spool
 
 
 @pytest.fixture

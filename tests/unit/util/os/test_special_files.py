@@ -6,8 +6,8 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.sources import read_sources
-from paxos_rsm.util.outputs import AppendedFile
-from paxos_rsm.util.special_files import descriptor_of, is_stream, open_input
+from paxos_rsm.util.os.outputs import AppendedFile
+from paxos_rsm.util.os.special_files import descriptor_of, is_stream, open_input
 from paxos_rsm.util.tls.tls import Tls
 
 

@@ -14,7 +14,7 @@ from paxos_rsm.errors import ConfigError
 
 TWICE = """
 import signal, sys
-from paxos_rsm.util import process
+from paxos_rsm.util.os import process
 process.REPEAT_S = float(sys.argv[1])
 with process.on_sigterm(lambda: print("stopping", flush=True)):
     signal.raise_signal(signal.SIGTERM)
@@ -33,7 +33,7 @@ def test_a_repeated_sigterm_counts_as_one_and_a_later_one_ends_the_process(repea
 WORKER_WITH_POOL = """
 import multiprocessing, threading
 from concurrent.futures import ThreadPoolExecutor
-from paxos_rsm.util.process import at_end_of_worker
+from paxos_rsm.util.os.process import at_end_of_worker
 
 def work():
     threading.main_thread().join(30)

@@ -8,11 +8,11 @@ import pytest
 
 from paxos_rsm.server.monitoring import audit_log
 from paxos_rsm.server.monitoring.audit_log import AuditLog
-from paxos_rsm.util.outputs import AppendedFile
+from paxos_rsm.util.os.outputs import AppendedFile
 
 NOT_READ = """
 import asyncio, logging, os, signal, sys, warnings
-from paxos_rsm.util import outputs
+from paxos_rsm.util.os import outputs
 from paxos_rsm.server.signals import show_on_signal
 
 async def main():

@@ -3,7 +3,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from paxos_rsm.util.threads import in_thread
+from paxos_rsm.util.os.threads import in_thread
 
 
 async def test_the_event_loop_does_the_work_only_after_the_pool_has_shut_down():

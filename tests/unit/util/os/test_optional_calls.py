@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.util import optional_calls
+from paxos_rsm.util.os import optional_calls
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
-from paxos_rsm.util.file_io import enlarge_pipe, open_private
-from paxos_rsm.util.special_files import STDOUT, descriptor_of
-from paxos_rsm.util.spool import Spool
+from paxos_rsm.util.os.file_io import enlarge_pipe, open_private
+from paxos_rsm.util.os.special_files import STDOUT, descriptor_of
+from paxos_rsm.util.os.spool import Spool
 
 REST_S = 1.0
 """Seconds that a process waits at its end until all queued lines are written."""

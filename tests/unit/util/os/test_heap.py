@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(platform.libc_ver()[0] != "gl
 
 PROGRAM = """
 import asyncio, random, threading
-from paxos_rsm.util import heap, resources
+from paxos_rsm.util.os import heap, resources
 
 async def main():
     returning, turns = asyncio.create_task(heap.return_free_memory()), 0

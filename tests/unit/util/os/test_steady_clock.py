@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from paxos_rsm.util import steady_clock
+from paxos_rsm.util.os import steady_clock
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""Helpers for the operating system: processes, threads, files, accounts, memory and clocks."""
