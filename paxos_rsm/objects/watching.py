@@ -72,7 +72,10 @@ class AsyncEventWatch(Generic[E]):
         """Nothing to do: a watch costs something only while it waits."""
 
     async def start(self) -> None:
-        """Fixes the starting position. Called by ``async with`` and by the first :meth:`next`."""
+        """Fixes the starting position. Called by ``async with`` and by the first :meth:`next`.
+
+        :raises InvalidArgument: ``after`` lies beyond the object's last event.
+        """
         if self._is_started:
             return
         last, _ = await self._ask(None, None)
@@ -86,9 +89,12 @@ class AsyncEventWatch(Generic[E]):
         self._is_started = True
 
     async def next(self, timeout_s: float | None = None) -> E:
-        """Waits for the next event. Raises DeadlineExceeded if there is none in time.
+        """Waits for the next event, and returns it.
 
-        Raises EventsLost if the servers no longer keep it.
+        :param timeout_s: seconds to wait. None means no limit.
+        :raises DeadlineExceeded: no event arrived in time. The watch continues.
+        :raises EventsLost: the servers no longer keep the next event. A new watch can resume after the error's
+            ``position``.
         """
         checked_wait(timeout_s)
         async with self._reading:

@@ -20,7 +20,10 @@ class ClusterMethods(ClientBase):
         return self._core.endpoints
 
     async def members(self, *, timeout_s: float | None = None) -> list[Member]:
-        """Returns the members of the cluster, sorted by name."""
+        """Returns the members of the cluster, sorted by name.
+
+        The read is linearizable, so it raises Unavailable without a quorum. :meth:`status` works without one.
+        """
         from paxos_rsm.client.cluster.members import list_members
 
         return await list_members(self._core.calls, self._timeout(timeout_s))
@@ -30,9 +33,13 @@ class ClusterMethods(ClientBase):
     ) -> Member:
         """Adds a member. Afterwards, start its server with ``--initial-cluster-state existing``.
 
-        The member first receives the log as a learner, without a vote. It becomes a voter once it has caught up. With
-        ``learner``, it waits for :meth:`member_promote` instead. Raises InvalidArgument if the cluster refuses the
-        change.
+        The member first receives the log as a learner, without a vote. It becomes a voter once it has caught up.
+
+        :param peer_url: the URL at which the other servers reach the new one, such as ``http://db4.example:2380``.
+        :param learner: keep the member a learner until :meth:`member_promote`.
+        :returns: the new member. Its name is empty until its server has joined.
+        :raises InvalidArgument: the cluster refuses the change, for example because the URL is in use.
+        :raises Unavailable: no server confirmed the change in time. Check :meth:`members` to see whether it was made.
         """
         from paxos_rsm.client.cluster.members import add_member, member_of, members_of
 
@@ -42,22 +49,34 @@ class ClusterMethods(ClientBase):
         return member_of(answer.member)
 
     async def member_remove(self, member: MemberRef, *, timeout_s: float | None = None) -> list[Member]:
-        """Permanently removes a member, given by ID or name, and returns the remaining members sorted by name.
+        """Permanently removes a member. Its server stops.
 
-        The removed member's server stops.
+        :param member: the member's ID or name.
+        :returns: the remaining members, sorted by name.
+        :raises InvalidArgument: there is no such member, or the cluster refuses the change.
+        :raises Unavailable: no server confirmed the change in time. Check :meth:`members` to see whether it was made.
         """
         return await self._change_member("MemberRemove", member, timeout_s)
 
     async def member_update(
         self, member: MemberRef, peer_url: str, *, timeout_s: float | None = None
     ) -> list[Member]:
-        """Changes the peer URL of a member. Returns all members, sorted by name."""
+        """Changes the URL at which the other servers reach a member.
+
+        :param member: the member's ID or name.
+        :returns: all members, sorted by name.
+        :raises InvalidArgument: there is no such member, or the URL is invalid or in use.
+        :raises Unavailable: no server confirmed the change in time. Check :meth:`members` to see whether it was made.
+        """
         return await self._change_member("MemberUpdate", member, timeout_s, peerURLs=[_checked_url(peer_url)])
 
     async def member_promote(self, member: MemberRef, *, timeout_s: float | None = None) -> list[Member]:
-        """Promotes a learner to a voter, and returns all members sorted by name.
+        """Promotes a learner to a voter.
 
-        Raises InvalidArgument if the learner has not caught up.
+        :param member: the learner's ID or name.
+        :returns: all members, sorted by name.
+        :raises InvalidArgument: there is no such learner, or it has not caught up.
+        :raises Unavailable: no server confirmed the change in time. Check :meth:`members` to see whether it was made.
         """
         return await self._change_member("MemberPromote", member, timeout_s)
 
@@ -73,17 +92,22 @@ class ClusterMethods(ClientBase):
         return members
 
     async def move_leader(self, to: MemberRef | None = None, *, timeout_s: float | None = None) -> int:
-        """Transfers the leadership to another voter, given by id or name, or to the most up-to-date one.
+        """Transfers the leadership to another voter.
 
-        Returns the id of the new leader. Raises InvalidArgument if that voter cannot lead, and Unavailable if the
-        transfer fails for another reason.
+        :param to: the voter's ID or name. None selects the most up-to-date voter that answers.
+        :returns: the member ID of the new leader.
+        :raises InvalidArgument: that voter cannot lead, or no other voter answers.
+        :raises Unavailable: there is no leader, or the transfer failed for another reason.
         """
         from paxos_rsm.client.cluster.members import move_leader
 
         return (await move_leader(self.endpoints, to, self._timeout(timeout_s))).after
 
     async def refresh_endpoints(self, *, timeout_s: float | None = None) -> tuple[str, ...]:
-        """Adds the members' client URLs to the endpoints that were given to this client. Returns the new list."""
+        """Adds the members' client URLs to the endpoints that were given to this client. Returns the new list.
+
+        :raises Unavailable: the members could not be read in time. The endpoints are unchanged.
+        """
         return await self._core.refresh_endpoints(self._timeout(timeout_s))
 
     async def status(self, *, timeout_s: float | None = None) -> list[MemberStatus]:
@@ -100,6 +124,8 @@ class ClusterMethods(ClientBase):
 
         One server answers for the whole cluster, and the client learns the other servers' addresses from it. Lock names
         are reported in full, even in a :meth:`namespace`.
+
+        :raises Unavailable: no server answered in time.
         """
         from paxos_rsm.client.cluster.overview import ask_overview
 

@@ -72,7 +72,10 @@ class InProcessServer:
         return self._machine
 
     async def start(self) -> None:
-        """Starts the server with the existing data. Does not wait for a leader."""
+        """Starts the server with the existing data. Does not wait for a leader.
+
+        :raises LocalClusterError: the server is already started.
+        """
         if self._server is not None:
             raise LocalClusterError(f"{self.name} is started already: stop it first")
         machine = self._make()
@@ -96,6 +99,7 @@ class InProcessServer:
             waiting.result()
 
     async def restart(self) -> None:
+        """Stops the server and starts it again with its data. Does not wait for a leader."""
         await self.stop()
         await self.start()
 
@@ -103,11 +107,21 @@ class InProcessServer:
 class InProcessCluster:
     """Servers ``n1``, ``n2``, ... in this process.
 
-    ``machine`` is a class or function that creates a state machine, or its name as ``module:Class``. The default is the
-    key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store. The data
-    is in ``directory``, or in a temporary directory that :meth:`close` removes.
+    ::
 
-    Start it with ``async with``. In synchronous code use ``with``, which returns a :class:`BlockingCluster`.
+        async with InProcessCluster(3) as cluster, cluster.client() as kv:
+            await kv.put("door", "open")
+            await cluster["n1"].restart()
+
+    In synchronous code use ``with``, which returns a :class:`BlockingCluster`.
+
+    :param size: number of servers.
+    :param machine: a class or function that creates a state machine, or its name as ``module:Class``. The default is
+        the key-value store.
+    :param objects: the classes of replicated objects that run alongside the store, by name.
+    :param directory: where the data is kept. The default is a temporary directory, which :meth:`close` removes.
+    :param tuning: the timeouts and limits of all servers.
+    :raises ConfigError: both ``machine`` and ``objects`` are given, or one of them is invalid.
     """
 
     def __init__(
@@ -152,6 +166,7 @@ class InProcessCluster:
 
     @property
     def names(self) -> list[str]:
+        """Names of all servers, running or not. ``cluster[name]`` returns the server."""
         return list(self._servers)
 
     @property
@@ -164,7 +179,10 @@ class InProcessCluster:
         return AsyncClient(self.endpoints, **options)
 
     async def start(self, *, wait: bool = True, timeout_s: float = 30.0) -> None:
-        """Starts every server that is not running. With ``wait``, waits until all of them follow one leader."""
+        """Starts every server that is not running. With ``wait``, waits until all of them follow one leader.
+
+        :raises LocalClusterError: the wait took longer than ``timeout_s``.
+        """
         async with asyncio.TaskGroup() as group:
             for server in self:
                 if not server.running:
@@ -173,7 +191,10 @@ class InProcessCluster:
             await self.wait_for_leader(timeout_s, everyone=True)
 
     async def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
-        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name."""
+        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name.
+
+        :raises LocalClusterError: there is no such leader after ``timeout_s``.
+        """
         followers = len(self) if everyone else len(self) // 2 + 1
         return await wait_for_leader(self.endpoints, followers, timeout_s)
 
@@ -245,7 +266,10 @@ class BlockingServer:
         return self._server.machine
 
     def start(self) -> None:
-        """Starts the server with the existing data. Does not wait for a leader."""
+        """Starts the server with the existing data. Does not wait for a leader.
+
+        :raises LocalClusterError: the server is already started.
+        """
         self._background.run(self._server.start)
 
     def stop(self) -> None:
@@ -289,7 +313,10 @@ class BlockingCluster:
         return self._clients.enter_context(Client(self.endpoints, **options))
 
     def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
-        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name."""
+        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name.
+
+        :raises LocalClusterError: there is no such leader after ``timeout_s``.
+        """
         return self._background.run(partial(self._cluster.wait_for_leader, timeout_s, everyone=everyone))
 
     def __enter__(self) -> Self:

@@ -100,7 +100,19 @@ class _Proxy:
 
 
 class Links:
-    """All directed links of a cluster. Traffic in a direction is held exactly when the current cuts require it."""
+    """The network links of a :class:`LocalCluster`, each of which can be cut, delayed or throttled in one direction.
+
+    ::
+
+        with LocalCluster(3, proxied=True) as cluster:
+            cluster.links.isolate(cluster.wait_for_leader())
+            cluster.wait_for_leader()  # one of the other two
+            cluster.links.heal_all()
+
+    The ends of a link are server names, or CLIENTS with ``proxied_clients``. A change is in force when its method
+    returns. Changing a link that does not exist raises LocalClusterError. See :meth:`cut` for the argument ``mode``,
+    and :meth:`heal` for ``held``.
+    """
 
     def __init__(
         self,
@@ -147,6 +159,7 @@ class Links:
 
     @property
     def proxy_pid(self) -> int:
+        """ID of the process that forwards the traffic of all links."""
         return self._proxy.process.pid
 
     def close(self) -> None:
@@ -190,6 +203,7 @@ class Links:
         self._set([(a, b)], delay_ms=delay_ms, jitter_ms=jitter_ms)
 
     def delay_all(self, delay_ms: float, *, jitter_ms: float = 0) -> None:
+        """Applies :meth:`delay` to every link between servers, so a round trip takes twice ``delay_ms`` longer."""
         self._set(self._peer_pairs, delay_ms=delay_ms, jitter_ms=jitter_ms)
 
     def throttle(self, a: str, b: str, bytes_per_s: float) -> None:

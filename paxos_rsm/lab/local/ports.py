@@ -62,6 +62,7 @@ class PortHolder:
             self._try_hold(port)
 
     def close(self) -> None:
+        """Releases all reserved ports. Safe to call more than once."""
         for held in self._held.values():
             held.close()
         self._held.clear()

@@ -74,10 +74,14 @@ class World(WorldBase):
     ) -> SimulatedCluster:
         """Starts servers, each on its own machine, and waits for a leader.
 
-        ``machine`` is a class or function that creates a state machine, or its name as ``module:Class``. The default is
-        the key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store.
-        With ``tls``, servers and clients need certificates. ``cluster.endpoints`` and ``cluster.client()`` use a
-        certificate for the user ``root``.
+        :param size: number of servers.
+        :param machine: a class or function that creates a state machine, or its name as ``module:Class``. The default
+            is the key-value store.
+        :param tuning: the timeouts and limits of all servers.
+        :param objects: the classes of replicated objects that run alongside the store, by name.
+        :param tls: require certificates from servers and clients. ``cluster.endpoints`` and ``cluster.client()`` use a
+            certificate for the user ``root``.
+        :raises ConfigError: both ``machine`` and ``objects`` are given, or one of them is invalid.
         """
         tuning = tuning or Tuning(log_segment_bytes=SEGMENT_BYTES)
         cluster = SimulatedCluster(self, self.supervise, size, maker(machine, objects or {}), tuning, tls=tls)
@@ -89,6 +93,9 @@ class World(WorldBase):
 
         A killed process is restarted after a while. Functions share the global variables of their modules. To import
         the module again for each process, pass a name: ``"package.module:main"``.
+
+        :param name: the name of the process and its machine in failure reports, by default that of ``main`` with a
+            number.
         """
         if name is None:
             kind = main if isinstance(main, str) else getattr(main, "__name__", "process")
@@ -133,13 +140,25 @@ def simulate_program(
 ) -> None:
     """Runs ``program(world)`` once for each seed, in a separate operating-system process.
 
-    ``seeds`` is a number of seeds or a list of seeds. ``faults`` names the faults that may occur, and ``()`` disables
-    them. The default is every fault that ``paxos-rsm sim --faults`` lists. No fault starts after ``faults_end_s`` of
-    simulated time. A program fails if it takes longer than ``timeout_s`` of simulated time.
+    ::
 
-    Raises ProgramFailed for the first seed that fails. Before raising, it spends up to ``minimize_s`` of real time
-    looking for a smaller set of faults that causes the same failure. Raises ConfigError for an unknown fault.
+        async def program(world):
+            cluster = await world.cluster(3)
+            await world.process(worker, cluster.endpoints)
+
+        simulate_program(program, seeds=100)
+
     Issues a UserWarning if all seeds pass, but no fault has hit a process of the program in any of them.
+
+    :param program: a coroutine function that takes a :class:`World`. An exception from it fails the seed.
+    :param seeds: the seeds to simulate. A number n means 0 to n-1.
+    :param faults: the names of the faults that may occur, or ``()`` for none. The default is every fault that
+        ``paxos-rsm sim --faults`` lists.
+    :param faults_end_s: simulated seconds after which no fault starts.
+    :param timeout_s: simulated seconds after which an unfinished program fails.
+    :param minimize_s: real seconds to spend looking for a smaller set of faults that causes the same failure.
+    :raises ProgramFailed: a seed has failed. The message describes the first such seed.
+    :raises ConfigError: a fault is unknown, or this system cannot fork.
     """
     name = getattr(program, "__name__", "program")
     first = ProgramRun(0, program_faults(faults), faults_end_s, timeout_s, name)
