@@ -100,6 +100,22 @@ def rewrite_imports(text: str, protos: list[str]) -> str:
     return re.sub(rf"(['\"]){module}\.({names})\1", rf"\1{OUT_MODULE}.\2\1", text)
 
 
+def with_own_pool(text: str) -> str:
+    """Keeps a module's messages out of the default descriptor pool.
+
+    On pure-Python protobuf, protoc's builder registers each class there, whichever pool its file is in. The message
+    factory does not.
+    """
+    text = text.replace("_descriptor_pool.Default()", "_descriptor_pool.DescriptorPool()")
+    text = text.replace(".internal import builder as _builder", " import message_factory as _message_factory")
+    classes = (
+        "for _name, _message in DESCRIPTOR.message_types_by_name.items():\n"
+        "  _globals[_name] = _message_factory.GetMessageClass(_message)\n"
+        "  _globals[_name].__module__ = __name__\n"
+    )
+    return re.sub(r"^_builder\..*(?=^# @@protoc_insertion_point)", classes, text, flags=re.M | re.S)
+
+
 def generate(proto_root: Path) -> dict[str, str]:
     protos = find_protos(proto_root)
     if not protos:
@@ -114,7 +130,7 @@ def generate(proto_root: Path) -> dict[str, str]:
             if path.stem.endswith("_pb2_grpc") and ("_to_server(" not in text or not is_ours):
                 continue
             if not is_ours:
-                text = text.replace("_descriptor_pool.Default()", "_descriptor_pool.DescriptorPool()")
+                text = with_own_pool(text)
             generated[path.name] = rewrite_imports(text, protos)
     return generated
 

@@ -8,7 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import descriptor_pool as _descriptor_pool
 from google.protobuf import runtime_version as _runtime_version
 from google.protobuf import symbol_database as _symbol_database
-from google.protobuf.internal import builder as _builder
+from google.protobuf import message_factory as _message_factory
 _runtime_version.ValidateProtobufRuntimeVersion(
     _runtime_version.Domain.PUBLIC,
     6,
@@ -27,16 +27,7 @@ _sym_db = _symbol_database.Default()
 DESCRIPTOR = _descriptor_pool.DescriptorPool().AddSerializedFile(b'\n\x1bgrpc/health/v1/health.proto\x12\x0egrpc.health.v1\"%\n\x12HealthCheckRequest\x12\x0f\n\x07service\x18\x01 \x01(\t\"\xa9\x01\n\x13HealthCheckResponse\x12\x41\n\x06status\x18\x01 \x01(\x0e\x32\x31.grpc.health.v1.HealthCheckResponse.ServingStatus\"O\n\rServingStatus\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x0b\n\x07SERVING\x10\x01\x12\x0f\n\x0bNOT_SERVING\x10\x02\x12\x13\n\x0fSERVICE_UNKNOWN\x10\x03\x32\xae\x01\n\x06Health\x12P\n\x05\x43heck\x12\".grpc.health.v1.HealthCheckRequest\x1a#.grpc.health.v1.HealthCheckResponse\x12R\n\x05Watch\x12\".grpc.health.v1.HealthCheckRequest\x1a#.grpc.health.v1.HealthCheckResponse0\x01\x62\x06proto3')
 
 _globals = globals()
-_builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'paxos_rsm._proto.health_pb2', _globals)
-if not _descriptor._USE_C_DESCRIPTORS:
-  DESCRIPTOR._loaded_options = None
-  _globals['_HEALTHCHECKREQUEST']._serialized_start=47
-  _globals['_HEALTHCHECKREQUEST']._serialized_end=84
-  _globals['_HEALTHCHECKRESPONSE']._serialized_start=87
-  _globals['_HEALTHCHECKRESPONSE']._serialized_end=256
-  _globals['_HEALTHCHECKRESPONSE_SERVINGSTATUS']._serialized_start=177
-  _globals['_HEALTHCHECKRESPONSE_SERVINGSTATUS']._serialized_end=256
-  _globals['_HEALTH']._serialized_start=259
-  _globals['_HEALTH']._serialized_end=433
+for _name, _message in DESCRIPTOR.message_types_by_name.items():
+  _globals[_name] = _message_factory.GetMessageClass(_message)
+  _globals[_name].__module__ = __name__
 # @@protoc_insertion_point(module_scope)

@@ -8,8 +8,6 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, Literal, TypeAlias
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.client.types import (
@@ -25,6 +23,7 @@ from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.rpc.failures import error_of
 from paxos_rsm.util.arguments import checked_flag, checked_number
 from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
 
@@ -178,7 +177,7 @@ def open_result(raw: bytes, kind: Kind) -> pb.KvResult:
     """Decodes the result of a command. Raises the store's error if the result is one."""
     try:
         result = pb.KvResult.FromString(raw)
-    except DecodeError:
+    except DECODE_ERRORS:
         result = pb.KvResult()
     if result.HasField(kind):
         return result

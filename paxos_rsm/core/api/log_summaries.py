@@ -8,8 +8,6 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto.admin_pb2 import LoggedCommand
 from paxos_rsm.core.api.pace import Pace
@@ -21,6 +19,7 @@ from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.frames import BadFrame, Frame
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import FRAME_INDEX_BITS
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 STEP_COMMANDS = 200
 """Commands that are summarized without a pause for other tasks."""
@@ -121,7 +120,7 @@ class BatchSummarizer:
     async def _store_command(self, data: bytes) -> LoggedCommand | None:
         try:
             command = kv_pb2.KvCommand.FromString(data)
-        except DecodeError:
+        except DECODE_ERRORS:
             return None
         return await self._request(command)
 

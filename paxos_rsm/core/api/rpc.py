@@ -11,13 +11,14 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeAlias, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm import errors
 from paxos_rsm._proto import session_pb2
 from paxos_rsm.rpc.handlers import by_path
 from paxos_rsm.rpc.services import service_of
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall, check_memory
 
@@ -62,7 +63,7 @@ def parse(message_type: type[M], data: bytes) -> M:
     """Parses ``data``. Raises InvalidArgument if it is invalid."""
     try:
         return message_type.FromString(data)
-    except DecodeError:
+    except DECODE_ERRORS:
         name = message_type.DESCRIPTOR.full_name
         raise errors.InvalidArgument(
             f"{len(data)} bytes do not parse as a {name}; the client and the server speak different protocols"

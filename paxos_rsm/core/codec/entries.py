@@ -1,12 +1,11 @@
 """Converts entries, ballots and configurations. Messages and the log on disk use the same bytes."""
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.types import Ballot, Batch, ConfigChange, Entry, Noop
 from paxos_rsm.errors import ConfigError, UnknownEntry
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.varint import length_prefix
 
 NOOP = int(pb.ENTRY_KIND_NOOP)
@@ -113,7 +112,7 @@ def entry_from_kind(kind: int, data: bytes) -> Entry:
     if kind in (CONFIG, CHANGED_CONFIG):
         try:
             configuration = pb.Configuration.FromString(data)
-        except DecodeError:
+        except DECODE_ERRORS:
             raise ConfigError(f"{len(data)} bytes are no Configuration") from None
         return ConfigChange(configuration_from_pb(configuration))
     raise UnknownEntry(

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterable, Sequence
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.machines.base import Caller, NewForm, Timeout
 from paxos_rsm.machines.frames import BadFrame, Expire, Frame, RegisterSession
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 CALLER_BYTES_MAX = 288
 """Maximum size of the field with the caller: its name has at most 256 bytes (machines/kv/access.py)."""
@@ -16,7 +15,7 @@ def decode_frame(data: bytes) -> Frame | BadFrame:
     """Returns the frame in ``data``, or BadFrame. Never raises. The same bytes give the same result on every server."""
     try:
         message = pb.Frame.FromString(data)
-    except DecodeError:
+    except DECODE_ERRORS:
         return BadFrame(f"{len(data)} bytes are no frame")
     register = expire = caller = None
     if message.HasField("register"):

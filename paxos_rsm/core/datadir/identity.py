@@ -11,8 +11,6 @@ Versions without boots read this file, and drop the list when they start. So the
 from collections.abc import Iterable
 from dataclasses import fields, replace
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.core.codec.boots import BOOTS_MAX, Boot, boots_from_pb, boots_to_pb
 from paxos_rsm.core.wal.base import REPLACE_MEMBER, DrawBits
@@ -20,6 +18,7 @@ from paxos_rsm.core.wal.files import FileSystem
 from paxos_rsm.core.wal.small_files import payload_of, replace_file
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
 from paxos_rsm.settings.definitions import ServerConfig
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.structs import record
 
 FORMAT_VERSION = 2
@@ -173,5 +172,5 @@ def _decode(data: bytes) -> storage_pb2.Identity | None:
     payload = payload_of(data, _MAGIC)
     try:
         return None if payload is None else storage_pb2.Identity.FromString(payload)
-    except DecodeError:
+    except DECODE_ERRORS:
         return None

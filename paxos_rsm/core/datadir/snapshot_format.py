@@ -17,8 +17,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 from zlib import crc32
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.core.codec.entries import configuration_from_pb, configuration_to_pb
 from paxos_rsm.core.codec.messages import NUMBER_MAX
@@ -26,6 +24,7 @@ from paxos_rsm.core.paxos.membership import Configuration
 from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.core.wal.files import File
 from paxos_rsm.errors import ConfigError, SnapshotDamaged
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.structs import record
 
 CHUNK_BYTES_MAX = 256 << 10
@@ -92,7 +91,7 @@ def decode_header(file: File) -> _Head | None:
     try:
         message = storage_pb2.SnapshotHeader.FromString(payload)
         configuration = configuration_from_pb(message.configuration)
-    except (DecodeError, ConfigError):
+    except (*DECODE_ERRORS, ConfigError):
         return None
     if not 0 < message.cluster_id <= NUMBER_MAX or not 0 < message.changed_in <= message.slot <= NUMBER_MAX:
         return None

@@ -8,8 +8,6 @@ A row of an unknown kind stops the server (rule 12), because it may be a vote.
 
 from typing import NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import paxos_pb2, storage_pb2
 from paxos_rsm.core.codec.entries import ballot_from_pb, entry_from_pb, entry_parts
 from paxos_rsm.core.codec.messages import NUMBER_MAX
@@ -17,6 +15,7 @@ from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WriteDecided, Write
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Entry, Slot
 from paxos_rsm.core.wal.log_records import Record, Row
 from paxos_rsm.errors import ConfigError, InvariantViolation, UnknownEntry
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 _LOG_RECORD, _PROMISE, _ACCEPTED, _DECIDED, _DECIDED_THROUGH = range(5)
 
@@ -80,7 +79,7 @@ def _without_payload(kind: int, slot: int, round_: int, node: int) -> Write | No
 def _decode_version_1(payload: bytes) -> Write:
     try:
         record = storage_pb2.LogRecord.FromString(payload)
-    except DecodeError as error:
+    except DECODE_ERRORS as error:
         raise ValueError(f"{len(payload)} bytes are no LogRecord: {error}") from error
     match record.WhichOneof("record"):
         case "accepted":
@@ -100,7 +99,7 @@ def _decode_version_1(payload: bytes) -> Write:
 def _entry(payload: bytes) -> Entry:
     try:
         return _entry_from_pb(paxos_pb2.Entry.FromString(payload))
-    except DecodeError as error:
+    except DECODE_ERRORS as error:
         raise ValueError(f"{len(payload)} bytes are no Entry: {error}") from error
 
 

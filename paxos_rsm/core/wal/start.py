@@ -15,14 +15,13 @@ After a crash between two of these steps, the server still has its state and its
 
 from typing import NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.core.codec.entries import ballot_from_pb, ballot_to_pb
 from paxos_rsm.core.codec.messages import NUMBER_MAX
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Slot
 from paxos_rsm.core.wal.files import FileSystem
 from paxos_rsm.core.wal.small_files import payload_of, replace_file
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 START_NAME = "start"
 _MAGIC = b"paxos_rsm start\n"
@@ -47,7 +46,7 @@ def decode_start(data: bytes) -> LogStart | None:
         return None
     try:
         message = storage_pb2.LogStart.FromString(payload)
-    except DecodeError:
+    except DECODE_ERRORS:
         return None
     start = LogStart(message.first_segment, message.compacted_through, ballot_from_pb(message.promised))
     numbers = (start.first_segment, *(() if start.promised == NO_BALLOT else start.promised))

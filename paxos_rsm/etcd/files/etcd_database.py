@@ -24,8 +24,6 @@ from itertools import chain, islice, starmap
 from struct import Struct
 from typing import TypeAlias
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import database_pb2, kv_pb2
 from paxos_rsm.core.codec.kv import fill_kv, permission_to_pb
 from paxos_rsm.errors import InvariantViolation
@@ -40,6 +38,7 @@ from paxos_rsm.machines.kv.store_snapshot import REVISION_MAX, Restored
 from paxos_rsm.machines.kv.types import HALVE_LATER, SetRules
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 REVISION = Struct(">qcq")  # revision, "_", position in the transaction
 NUMBER = Struct(">Q")
@@ -112,7 +111,7 @@ def read_store(database: Database, warn: Warn = lambda _: None, *, with_history:
                 "They are restored without a lease, and stay until you delete them, as in etcd"
             )
         return Restored(store, _read_access(database, warn))
-    except (DecodeError, struct.error) as error:
+    except (*DECODE_ERRORS, struct.error) as error:
         raise ValueError(f"a value is not one of etcd's: {error}") from None
 
 
@@ -147,7 +146,7 @@ def count_keys(database: Database) -> int:
             for name, value in items:
                 change = keys.discard if name[REVISION.size :] == DELETED else keys.add
                 change(kv_pb2.KeyValue.FromString(value).key)
-    except DecodeError as error:
+    except DECODE_ERRORS as error:
         raise ValueError(f"a value is not one of etcd's: {error}") from None
     return len(keys)
 

@@ -7,9 +7,9 @@ on every machine.
 from typing import NamedTuple
 
 from google.protobuf.empty_pb2 import Empty
-from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.varint import varint
 
 INTERESTING = (
@@ -119,7 +119,7 @@ def fields_of(data):
     """Returns the fields of a message. Returns None if it is invalid, or has a group or too many fields."""
     try:
         found = UnknownFieldSet(Empty.FromString(data))
-    except DecodeError:
+    except DECODE_ERRORS:
         return None
     if len(found) > FIELDS_MAX:
         return None

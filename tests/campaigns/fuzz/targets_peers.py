@@ -2,8 +2,6 @@
 
 from random import Random
 
-from google.protobuf.message import DecodeError
-
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.entries import entry_from_kind, entry_from_pb, entry_to_kind, entry_to_pb
@@ -30,6 +28,7 @@ from paxos_rsm.core.transport.peer_frames import (
 from paxos_rsm.errors import ConfigError, RefusedByCluster, UnknownEntry
 from paxos_rsm.server.monitoring.overview import parse_report
 from paxos_rsm.server.monitoring.problems import problems_of
+from paxos_rsm.util.protobuf import DECODE_ERRORS
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, codec, require
 
@@ -49,7 +48,7 @@ def _check_message(message):
 def _decode_entry(data):
     try:
         message = pb.Entry.FromString(data)
-    except DecodeError:
+    except DECODE_ERRORS:
         raise ConfigError("no Entry") from None
     return entry_from_pb(message)
 

@@ -105,7 +105,7 @@ def careless_put(kind, data, at, size):
         ),
         ("recovery", "core.wal.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
         ("recovery", "core.wal.recovery.SEAL_BYTES", 0, "without an error"),
-        ("entry", "core.codec.entries.DecodeError", KeyError, "DecodeError"),
+        ("entry", "core.codec.entries.DECODE_ERRORS", KeyError, "DecodeError"),
         ("kv-command", "core.codec.kv._plain_operation", careless_put, "the two ways of decoding differ"),
         (
             "peer-pieces",
@@ -113,7 +113,7 @@ def careless_put(kind, data, at, size):
             lambda self, piece: self._parts.append(piece.data),
             "came back",
         ),
-        ("session-frame", "core.codec.frames.DecodeError", KeyError, "DecodeError"),
+        ("session-frame", "core.codec.frames.DECODE_ERRORS", KeyError, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_decoder_is_found(name, where, instead, said, monkeypatch):
