@@ -84,6 +84,15 @@ async def test_new_certificates_are_used_once_they_fit_together(tmp_path):
     assert await error_of(one, server) is None
 
 
+def test_grpcio_gets_each_certificate_only_once(tmp_path):
+    authority = Authority(tmp_path)
+    files = authority.server()
+    fetch = grpcio_peers._certificate_fetcher(files.for_server())
+    assert [fetch() is None for _ in range(3)] == [False, True, True]
+    renew(authority, files, ec.generate_private_key(ec.SECP384R1()))
+    assert [fetch() is None for _ in range(3)] == [False, True, True]
+
+
 async def test_the_port_refuses_clients_malformed_frames_and_a_second_server():
     one = hello_of(1, *free_ports(1))
     await make_peer(one, [one], tls=PLAIN).transport.start()
