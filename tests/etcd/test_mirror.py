@@ -12,9 +12,9 @@ from paxos_rsm.cli.mirror.mirror_writer import OPERATIONS_MAX, nested
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.codes import RpcError
+from tests.etcd.backups import PATIENT, ROOT, saved, seen
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd
-from tests.etcd.test_moving import PATIENT, ROOT, saved, seen
 from tests.integration.command_line import restore, running
 
 

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
-from typing import Any
 
 import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster
+from tests.etcd.backups import APP, PATIENT, ROOT, WRONG, saved, seen
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd, restoring_path
 from tests.integration.command_line import restore, said
@@ -20,9 +20,6 @@ from tests.support.databases import content, database_of, random_store, store_in
 from tests.support.forms import short_or_long
 
 KEYS = 200
-PATIENT = "--command-timeout=60s"
-ROOT, APP, WRONG = [(PATIENT, "--user", user) for user in ("root:secret", "app:word", "app:wrong")]
-OTHER_HEADERS = ("cluster_id", "member_id", "raft_term")
 
 
 def write(etcdctl: Etcdctl, random: Random, transactions: int) -> None:
@@ -34,23 +31,6 @@ def write(etcdctl: Etcdctl, random: Random, transactions: int) -> None:
         etcdctl("txn", PATIENT, stdin="\n" + "\n".join(lines) + "\n\n\n")
 
 
-def seen(etcdctl: Etcdctl, revisions: range) -> dict[str, Any]:
-    """Returns all keys at each revision, and the leases with their keys."""
-    leases = [f"{each['id']:x}" for each in etcdctl.json("lease", "list")["leases"]]
-    answers = {
-        f"revision {each}": etcdctl.json("get", "", "--prefix", "--rev", str(each)) for each in revisions
-    }
-    answers |= {
-        f"lease {each}": etcdctl.json("lease", "timetolive", each, "--keys") for each in sorted(leases)
-    }
-    for answer in answers.values():
-        for name in ("header", "ttl", *OTHER_HEADERS):  # the time begins again
-            answer.pop(name, None)
-        if "keys" in answer:
-            answer["keys"] = sorted(answer["keys"] or [])  # etcd has any order
-    return answers
-
-
 @contextmanager
 def our_servers(backup: Path) -> Iterator[Etcdctl]:
     """Starts three servers from a backup."""
@@ -59,12 +39,6 @@ def our_servers(backup: Path) -> Iterator[Etcdctl]:
         restore(cluster, server, backup)
     with cluster:
         yield etcdctl_at(*cluster.endpoints)
-
-
-def saved(etcdctl: Etcdctl, file: Path, *user: str) -> Path:
-    """Saves a backup with etcd's own command, from one endpoint."""
-    etcdctl.at(etcdctl.endpoints[0])(*user, "snapshot", "save", str(file))
-    return file
 
 
 def checked(file: Path) -> dict[str, int]:

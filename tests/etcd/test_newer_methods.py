@@ -4,7 +4,7 @@ import pytest
 
 from tests.etcd.real_etcd import etcd_version
 from tests.etcd.stores import Store
-from tests.etcd.test_watches_alike import Stream
+from tests.etcd.watch_streams import Stream
 
 COMPACTED = 4
 

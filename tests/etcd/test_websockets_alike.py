@@ -4,7 +4,7 @@ import json
 
 import aiohttp
 
-from tests.etcd.test_http_alike import KEY, OWN, Http, b64
+from tests.etcd.http_client import KEY, OWN, Http, b64
 
 
 def without_ids(answer):

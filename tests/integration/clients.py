@@ -18,6 +18,8 @@ COUNTER = b"counter"
 
 DEADLINE_S = 60.0
 """Longer than any outage in the tests, so that no command is given up."""
+TIMEOUT = "--command-timeout", f"{DEADLINE_S:g}s"
+"""The same deadline for the command line."""
 
 
 IN_FLIGHT = 2

@@ -1,6 +1,7 @@
 """Clusters for the tests. If a test fails, its output includes their logs."""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import Protocol
@@ -11,6 +12,7 @@ from paxos_rsm.client.transport.endpoints import Endpoint
 from paxos_rsm.lab.local.cluster import LocalCluster, LocalServer
 from tests.conftest import MEASURED
 from tests.integration.transports import direct_channel, transport_of
+from tests.integration.upgrades.releases import unpack_release
 
 FOLDER = Path(__file__).resolve().parent
 ROOT = FOLDER.parents[1]
@@ -104,3 +106,17 @@ def cluster(_shared):
 def tell(record_property):
     """Prints a line at the end of the run, for measured values."""
     return lambda line: record_property(MEASURED, line)
+
+
+@pytest.fixture
+def older(release, tmp_path_factory):
+    """A directory with the package of the release."""
+    git = ["git", "-C", str(ROOT)]
+    if subprocess.run(
+        [*git, "cat-file", "-e", f"{release}^{{commit}}"], capture_output=True, check=False
+    ).returncode:
+        pytest.skip(
+            f"NO TEST OF MIXED VERSIONS: commit {release} is not in this clone, or there is no git; fetch the "
+            "whole history (git fetch --unshallow) to run it"
+        )
+    return unpack_release(release, tmp_path_factory.mktemp("older"))

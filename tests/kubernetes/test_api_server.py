@@ -11,9 +11,9 @@ import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.conftest import MEASURED
+from tests.etcd.backups import saved
 from tests.etcd.etcdctl import etcdctl_at
 from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path
-from tests.etcd.test_moving import saved
 from tests.integration.command_line import restore, running
 from tests.integration.waiting import eventually
 from tests.kubernetes.api_server import TIMEOUT_S, ApiServer, Watcher

@@ -5,16 +5,13 @@ import subprocess
 import tomllib
 from collections import Counter
 from itertools import chain
-from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.project.sources import ROOT, package_modules
 from tests.support.network import is_this_machine
-
-ROOT = Path(__file__).resolve().parents[2]
-PACKAGE = "paxos_rsm"
 
 # Names of several classes. Users import each of these classes, or the protocol has the same noun as the client.
 SHARED_NAMES = {
@@ -32,16 +29,8 @@ HOST = re.compile(
     r"|https?://((?:[\w-]+\.)+[a-z]+)"
     r"|[\"',]((?:[\w-]+\.)+[a-z]+):\d+(?=[\"',/])"
 )
+IMPORT = re.compile(r"^ *(?:from|import) (?:tests\b|\.)[^(\n]*(?:\([^)]*\))?", re.MULTILINE)
 IDENTIFIERS = {"www.w3.org"}  # the namespace of SVG, which is never looked up
-
-
-def package_modules():
-    """Returns the paths of the hand-written modules of the package, without those that only re-export names."""
-    return [
-        path.relative_to(ROOT).as_posix()
-        for path in sorted((ROOT / PACKAGE).rglob("*.py"))
-        if path.parent.name != "_proto" and path.name not in ("__init__.py", "__main__.py")
-    ]
 
 
 def machine_paths(path, text):
@@ -64,6 +53,13 @@ def foreign_hosts(path, text):
             reserved = host.endswith((".example", ".invalid", ".test"))
             if not reserved and host not in IDENTIFIERS and not is_this_machine(host.partition("%")[0]):
                 yield f"{path}:{number}: names {host}; use 127.0.0.1, or a name that ends in .example"
+
+
+def imported_test_modules(text):
+    """Yields the import statements that name a test module, or a test in one."""
+    for statement in IMPORT.findall(text):
+        if re.search(r"\btest_", re.sub("#.*", "", statement)):
+            yield statement.strip()
 
 
 def test_the_name_of_a_class_is_unique():
@@ -120,6 +116,29 @@ def test_tests_and_examples_name_no_other_machine():
         for offence in foreign_hosts(name, text)
     ]
     assert not offences, "\n" + "\n".join(offences)
+
+
+def test_no_test_module_is_imported():
+    """Move what several test modules share to a helper module, or to conftest.py if it is a fixture."""
+    offences = [
+        f"{name}: {statement}"
+        for name, text in committed_texts()
+        if name.endswith(".py")
+        for statement in imported_test_modules(text)
+    ]
+    assert not offences, "\n" + "\n".join(offences)
+
+
+def test_every_form_of_importing_a_test_module_is_found():
+    for statement in (
+        "import tests.unit.test_a as a",
+        "    from tests.unit.test_a import helper",
+        "from tests.unit import (\n    helpers,\n    test_a,\n)",
+        "from .test_a import helper",
+        "from . import test_a",
+    ):
+        assert list(imported_test_modules(statement)) == [statement.strip()]
+    assert not list(imported_test_modules("from tests.stage import latest_slot  # as in test_a"))
 
 
 def test_the_rules_can_fail():

@@ -12,7 +12,7 @@ from importlib import import_module
 
 import pytest
 
-from tests.project.test_house import package_modules
+from tests.project.sources import package_modules
 
 ON_PURPOSE = {
     "_from_iterable",  # the documented hook of collections.abc.Set

@@ -20,7 +20,7 @@ import re
 
 import pytest
 
-from tests.project.test_house import ROOT, package_modules
+from tests.project.sources import ROOT, package_modules
 
 CTYPES, TRACING, FRAMES, FINALIZER, PRIVATE = "ctypes", "trace function", "frames", "__del__", "private name"
 

@@ -16,7 +16,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.compatibility.recipes import READ
-from tests.project.test_house import ROOT
+from tests.project.sources import ROOT
 from tests.pythons import STORED_FORMS, shop
 
 RELEASES = sorted(file.stem for file in STORED_FORMS.glob("*.json"))

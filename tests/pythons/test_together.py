@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import eventually, same_state
-from tests.project.test_house import ROOT
+from tests.project.sources import ROOT
 from tests.pythons import PYTHONS
 from tests.pythons.shop import Shop
 

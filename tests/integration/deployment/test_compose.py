@@ -19,8 +19,8 @@ from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.ports import PortHolder
 from tests.integration.command_line import command, environment
 from tests.integration.conftest import ROOT
+from tests.integration.deployment.containerfiles import instructions
 from tests.integration.deployment.namespaces import Network
-from tests.integration.deployment.test_container import instructions
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.forms import long_only
 

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shlex
 import shutil
 import subprocess
@@ -11,11 +10,11 @@ import sys
 import pytest
 
 from tests.integration.conftest import ROOT
+from tests.integration.deployment.containerfiles import instructions
 from tests.support.forms import long_only
 
 pytestmark = pytest.mark.manual
 
-DEPLOY = ROOT / "deploy"
 TIMEOUT_S = 3_600
 """Seconds for the whole test, which installs Debian and Python packages."""
 
@@ -34,12 +33,6 @@ def run(*command, **more):
     done = subprocess.run(command, capture_output=True, text=True, check=False, **more)
     assert done.returncode == 0, f"{command}:\n{done.stdout[-5000:]}\n{done.stderr[-5000:]}"
     return done.stdout
-
-
-def instructions(folder):
-    """Returns the instructions of a Containerfile; of several with the same name, the last one."""
-    text = re.sub(r"\\\n\s*", "", (DEPLOY / folder / "Containerfile").read_text())
-    return dict(line.split(" ", 1) for line in text.splitlines() if line and line[0] != "#")
 
 
 @long_only

@@ -17,7 +17,7 @@ from paxos_rsm.testing import PortHolder
 from paxos_rsm.util.os import optional_calls
 from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
-from tests.integration.deployment.test_container import instructions
+from tests.integration.deployment.containerfiles import instructions
 from tests.integration.deployment.units import Host, settings_of
 from tests.integration.waiting import TIMEOUT_S
 from tests.manual import RUN_BY, blocks

@@ -16,7 +16,7 @@ from paxos_rsm._version import RELEASE, __version__
 from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
-from tests.integration.manual.test_reader import Reader
+from tests.integration.manual.reader import Reader
 from tests.manual import blocks
 from tests.support.forms import long_only
 

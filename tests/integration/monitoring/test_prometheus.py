@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from paxos_rsm.lab.local.ports import PortHolder
-from tests.integration.client.test_gateway import ETCD_SERIES
 from tests.integration.conftest import ROOT
+from tests.integration.monitoring.etcd_series import ETCD_SERIES
 from tests.integration.raw import Calls
 from tests.integration.waiting import eventually
 

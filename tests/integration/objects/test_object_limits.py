@@ -13,7 +13,7 @@ from paxos_rsm.errors import CommandFailed
 from tests.integration.bad_calls import is_running
 from tests.integration.clients import DEADLINE_S
 from tests.integration.waiting import eventually, make_leader, same_state
-from tests.unit.objects.test_documented_limits import CALLS, CAUGHT, DEEP_COMMANDS, Recursive
+from tests.unit.objects.recursion import CALLS, CAUGHT, DEEP_COMMANDS, Recursive
 
 COUNTER = itertools.count()
 

@@ -4,9 +4,8 @@ import pytest
 
 from paxos_rsm.errors import CommandFailed
 from tests.compatibility.effect_log.record import reach_next_digest
-from tests.integration.clients import DEADLINE_S
+from tests.integration.clients import DEADLINE_S, TIMEOUT
 from tests.integration.command_line import printed
-from tests.integration.old_engines.test_older_effects import TIMEOUT
 from tests.integration.waiting import eventually, same_state
 from tests.unit.objects.machine.buggy_class import BUG, Sales
 

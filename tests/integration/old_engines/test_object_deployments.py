@@ -9,7 +9,7 @@ from collections import defaultdict
 import pytest
 
 from tests.integration.conftest import ROOT
-from tests.integration.upgrades.test_mixed_versions import older, run_from  # noqa: F401
+from tests.integration.upgrades.releases import run_from
 from tests.integration.waiting import eventually, same_state
 
 pytestmark = pytest.mark.upgrade
@@ -55,7 +55,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("release", ["25c5df24"])
-def test_no_call_is_lost_or_repeated(new_cluster, older, tmp_path):  # noqa: F811
+def test_no_call_is_lost_or_repeated(new_cluster, older, tmp_path):
     def folder_with(name, source):
         (tmp_path / name).mkdir()
         (tmp_path / name / "ledger.py").write_text(source)

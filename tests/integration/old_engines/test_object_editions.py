@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
-from tests.integration.upgrades.test_mixed_versions import older, run_from  # noqa: F401
+from tests.integration.upgrades.releases import run_from
 from tests.integration.waiting import eventually, same_state
 
 pytestmark = pytest.mark.upgrade
@@ -55,7 +55,7 @@ except bank.Refused as error:
 @pytest.mark.parametrize("release", ["69337e1c", "c1e496bd"])
 def test_new_semantics_and_a_changed_constant_take_effect_only_when_all_servers_have_them(
     new_cluster,
-    older,  # noqa: F811
+    older,
     tmp_path,
 ):
     (tmp_path / "bank.py").write_text(BANK)

@@ -10,7 +10,7 @@ from paxos_rsm import Client
 from tests.compatibility.record import unpack_package
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
-from tests.integration.upgrades.test_mixed_versions import older, run_from  # noqa: F401
+from tests.integration.upgrades.releases import run_from
 from tests.integration.waiting import eventually, make_leader, same_state
 
 pytestmark = pytest.mark.upgrade
@@ -85,7 +85,7 @@ asyncio.run(main(sys.argv[1], int(sys.argv[2])))
 
 
 @pytest.mark.parametrize("release", ["70f679be"])
-def test_old_and_new_clients_call_old_and_new_servers(new_cluster, older, tmp_path_factory):  # noqa: F811
+def test_old_and_new_clients_call_old_and_new_servers(new_cluster, older, tmp_path_factory):
     code, oldest = map(tmp_path_factory.mktemp, ("code", "oldest"))
     (code / "hall.py").write_text(HALL)
     unpack_package("25c5df24", oldest)

@@ -34,12 +34,11 @@ from tests.compatibility.effect_log.classes import (
 )
 from tests.compatibility.effect_log.record import FOLDER, OBJECTS, STORED_IN, reach_next_digest
 from tests.compatibility.record import unpack
-from tests.integration.clients import DEADLINE_S, client_at
+from tests.integration.clients import DEADLINE_S, TIMEOUT, client_at
 from tests.integration.command_line import ask, printed
-from tests.integration.upgrades.test_older_data import started
+from tests.integration.upgrades.older_clusters import started
 from tests.integration.waiting import eventually, same_state
 
-TIMEOUT = "--command-timeout", f"{DEADLINE_S:g}s"
 DEPOTS = [folder + name for folder in ("", "depots/") for name in STORED_IN]
 DAY = date(2024, 2, 29)
 

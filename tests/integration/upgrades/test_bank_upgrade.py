@@ -12,7 +12,6 @@ from paxos_rsm.lab.bank.customers import Customers
 from paxos_rsm.lab.bank.features import Feature
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from tests.integration.upgrades.bank_upgrade import start_release, upgrade
-from tests.integration.upgrades.test_mixed_versions import older  # noqa: F401
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state, status_now
 
 pytestmark = pytest.mark.upgrade
@@ -61,7 +60,7 @@ async def audit_of_upgrade(cluster, folder):
 
 
 @pytest.mark.parametrize("release", [RELEASE])
-def test_an_upgrade_loses_nothing_and_raises_no_alarm(new_cluster, older, tmp_path):  # noqa: F811
+def test_an_upgrade_loses_nothing_and_raises_no_alarm(new_cluster, older, tmp_path):
     cluster = new_cluster(objects=dict.fromkeys(accounts.FIRST, "accounts:Account"))
     start_release(cluster, older, tmp_path)
     eventually(lambda: has_agreed(cluster, 1), "objects")

@@ -22,8 +22,8 @@ from tests.integration.clients import (
 from tests.integration.command_line import printed
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
+from tests.integration.upgrades.older_clusters import SHORT_LOG, check_fetches_snapshot
 from tests.integration.upgrades.releases import is_older, run_from
-from tests.integration.upgrades.test_mixed_versions import SHORT_LOG, check_fetches_snapshot, older  # noqa: F401
 from tests.integration.waiting import eventually, make_leader, same_state, status_now
 
 pytestmark = pytest.mark.upgrade
@@ -93,7 +93,7 @@ def logged_rules(cluster):
 
 @pytest.mark.parametrize("release", ["d85793ef"])
 @pytest.mark.parametrize("is_upgraded", [True, False], ids=["upgraded", "new"])
-def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):  # noqa: F811
+def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):
     def start(package):
         for server in cluster:
             if not server.running:

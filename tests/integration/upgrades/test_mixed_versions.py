@@ -26,14 +26,14 @@ from tests.integration.clients import DEADLINE_S, at_each_server, check_written,
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
 from tests.integration.raw import Calls
-from tests.integration.upgrades.releases import RELEASE_VERSION, is_older, run_from, unpack_release
+from tests.integration.upgrades.older_clusters import SHORT_LOG, check_fetches_snapshot
+from tests.integration.upgrades.releases import RELEASE_VERSION, is_older, run_from
 from tests.integration.waiting import eventually, make_leader, same_state, status_now
 
 pytestmark = pytest.mark.upgrade
 
 RELEASES = "6b8f794", "41cd1283", "69337e1c", "e9c379b2"
 """Commits of releases. Servers of the first one connect to each other with ``grpc.aio``."""
-SHORT_LOG = {"snapshot-log-bytes": 256 << 10, "log-segment-bytes": 64 << 10}
 ALL_HISTORY = {"auto-compaction-retention": 0}
 
 
@@ -41,20 +41,6 @@ ALL_HISTORY = {"auto-compaction-retention": 0}
 def release(request):
     """The commit of an earlier release."""
     return request.param
-
-
-@pytest.fixture
-def older(release, tmp_path_factory):
-    """A directory with the package of the release."""
-    git = ["git", "-C", str(ROOT)]
-    if subprocess.run(
-        [*git, "cat-file", "-e", f"{release}^{{commit}}"], capture_output=True, check=False
-    ).returncode:
-        pytest.skip(
-            f"NO TEST OF MIXED VERSIONS: commit {release} is not in this clone, or there is no git; fetch the "
-            "whole history (git fetch --unshallow) to run it"
-        )
-    return unpack_release(release, tmp_path_factory.mktemp("older"))
 
 
 def api_version(server):
@@ -387,17 +373,3 @@ def test_the_way_back_with_objects_is_a_restore_by_this_version(new_cluster, old
     assert count() == 2
     assert is_older(server)
     assert status_now(server).revision > 1000
-
-
-def check_fetches_snapshot(late, *others):
-    """Kills a server until the others have compacted what it needs."""
-    late.kill()
-    with Client([server.endpoint for server in others], timeout_s=DEADLINE_S) as client:
-        client.put("missed", "")
-        missed_slot = max(status_now(server).applied_slot for server in others)
-        for number in itertools.count():
-            client.put(f"key {number}", bytes(100_000))
-            if number % 10 == 9 and all(status_now(each).compacted_slot >= missed_slot for each in others):
-                break
-    late.start()
-    eventually(lambda: "installed a snapshot" in late.log(), "snapshot from the others")

@@ -9,6 +9,7 @@ from tests.compatibility.stores import LOCK, contents
 from tests.integration.clients import client_at
 from tests.integration.command_line import printed
 from tests.integration.raw import Calls, RawSession
+from tests.integration.upgrades.older_clusters import started
 from tests.integration.waiting import eventually, same_state
 
 
@@ -19,16 +20,6 @@ def data(request, tmp_path):
         unpack(archive, tmp_path)
     (tmp_path / "store.txt").write_text((request.param / "store.txt").read_text())
     return tmp_path
-
-
-def started(cluster):
-    """Starts servers as the same members, on other ports."""
-    members = (cluster.directory / "initial-cluster").read_text()
-    for server in cluster:
-        others = [f"{other.name}={other.peer_url}" for other in cluster if other is not server]
-        server.flags += ["--initial-cluster", members, "--peer-dial-urls", ",".join(others)]
-    cluster.start()
-    return cluster
 
 
 def check_store(client, data):

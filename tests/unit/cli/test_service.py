@@ -10,7 +10,7 @@ from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
 from tests.unit.cli.helpers import run
 from tests.unit.core.datadir.helpers import backup_bytes
-from tests.unit.core.datadir.test_owners import OWNER, directory_of_owner
+from tests.unit.core.datadir.other_owner import OWNER, directory_of_owner
 
 BACKUP = backup_bytes([b"state"])
 SETTINGS = """\ufeff# comment\r

@@ -3,6 +3,8 @@
 import asyncio
 from dataclasses import dataclass
 
+import pytest
+
 from paxos_rsm import AsyncClient, AsyncHold
 
 
@@ -51,3 +53,16 @@ class Fleet:
     @property
     def running(self):
         return [run for run in self.runs if run.ended is None]
+
+
+CALLS = {
+    "leader": lambda kv, work, **options: kv.run_as_leader("job", work, **options),
+    "partitions": lambda kv, work, **options: kv.run_partitions("job", [7], work, **options),
+    "every": lambda kv, work, **options: kv.run_every("job", 3600, work, **options),
+}
+each_call = pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+
+
+async def forever(*_):
+    """Work that runs until it is cancelled."""
+    await asyncio.Event().wait()

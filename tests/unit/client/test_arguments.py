@@ -33,7 +33,7 @@ from paxos_rsm import (
     query,
 )
 from tests.stage import settle, simulated
-from tests.unit.client.test_blocking import run
+from tests.unit.client.threads import run
 
 
 class Shop(Replicated):

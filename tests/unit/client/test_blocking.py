@@ -17,18 +17,8 @@ from paxos_rsm import (
 )
 from paxos_rsm.client import background
 from tests.integration.waiting import eventually
-from tests.unit.client.test_client import background_threads, in_thread
-
-
-async def run(server, work):
-    """Calls ``work`` with a blocking client in another thread. Checks that closing ends the client's thread."""
-
-    def with_client():
-        with Client(server.endpoint, timeout_s=30) as kv:
-            work(kv)
-        assert background_threads() == []
-
-    await in_thread(with_client)
+from tests.unit.client.programs import in_thread
+from tests.unit.client.threads import run
 
 
 async def test_a_loop_over_a_watch_may_call_the_client(server):

@@ -4,9 +4,6 @@ import asyncio
 import gc
 import inspect
 import os
-import subprocess
-import sys
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock, call
 
@@ -38,6 +35,8 @@ from paxos_rsm import (
 )
 from tests.integration.waiting import eventually
 from tests.support.forms import short_or_long
+from tests.unit.client.programs import in_thread, run
+from tests.unit.client.threads import background_threads
 
 pytestmark = pytest.mark.nightly_long_form
 
@@ -121,11 +120,6 @@ def test_handwritten_blocking_methods_forward_all_arguments_to_the_async_client(
 # ---- it works --------------------------------------------------------------------------------------------
 
 
-async def in_thread(work, *args):
-    """Runs a blocking call in a thread, while this event loop continues to serve."""
-    return await asyncio.wait_for(asyncio.to_thread(work, *args), 60)
-
-
 async def test_closing_a_namespace_does_not_close_the_client(server):
     def work():
         with Client(server.endpoint, timeout_s=30) as kv:
@@ -148,11 +142,6 @@ async def test_many_threads_share_one_client(server):
     await in_thread(work)
     assert server.streams == 1
     assert len(server.opens) == 1
-
-
-def background_threads():
-    """Returns the running event loop threads of blocking clients."""
-    return [thread for thread in threading.enumerate() if thread.name == "paxos_rsm client"]
 
 
 async def test_close_ends_the_thread_and_is_idempotent(server):
@@ -203,26 +192,6 @@ async def test_a_watch_keeps_its_client_alive_and_ends_when_it_is_dropped(server
             eventually(lambda: not kv._async._core.watches._by_id, "end of the watch")
 
     await in_thread(work)
-
-
-PROGRAM = """
-import os, sys
-from paxos_rsm import Client, ClientError, Unavailable
-kv = Client(sys.argv[1], timeout_s=30)
-{}
-"""
-
-
-async def run(server, body, **environment):
-    """Returns the output of a separate program. It must end by itself, with nothing on stderr."""
-    program = [sys.executable, "-W", "error", "-c", PROGRAM.format(body), server.endpoint]
-    done = await in_thread(
-        lambda: subprocess.run(
-            program, capture_output=True, text=True, timeout=50, env=dict(os.environ) | environment
-        )
-    )
-    assert (done.returncode, done.stderr) == (0, "")
-    return str(done.stdout)
 
 
 INTERRUPT = """

@@ -11,9 +11,9 @@ import pytest
 from paxos_rsm import InvalidArgument, LeaseLost
 from tests.integration.waiting import eventually
 from tests.unit.client.calls import LONG_S
-from tests.unit.client.coordination.test_runner import each_call, forever
-from tests.unit.client.test_blocking import run
-from tests.unit.client.test_client import in_thread
+from tests.unit.client.programs import in_thread
+from tests.unit.client.runs import each_call, forever
+from tests.unit.client.threads import run
 
 
 def wind_down(kv, lock):

@@ -11,7 +11,7 @@ from paxos_rsm.etcd.housekeeping import CHECK_S, RULES_MARGIN_BYTES
 from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, HALVE_ON_WRITE, Put, SetQuota, SetRules
 from tests.stage import simulated, staged, until
 from tests.support.databases import database_of, store_in
-from tests.unit.etcd.test_default_quota import restarted, store_after
+from tests.unit.etcd.restarts import restarted, store_after
 
 pytestmark = simulated
 

@@ -1,18 +1,16 @@
 """Which quota a cluster has if its leader has no setting."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.etcd import default_quota
 from paxos_rsm.etcd.default_quota import fitting_quota_bytes
 from paxos_rsm.etcd.housekeeping import CHECK_S
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Put, SetQuota
 from paxos_rsm.server.monitoring import samples
-from tests.stage import Stage, simulated, staged, staged_cluster, until
+from tests.stage import simulated, staged, staged_cluster, until
+from tests.unit.etcd.restarts import restarted, store_after
 
 pytestmark = simulated
 
@@ -28,25 +26,6 @@ def set_memory(monkeypatch):
         monkeypatch.setattr(samples, "memory_limit_bytes", lambda: own if reported is None else reported)
 
     return set_memory
-
-
-def store_after(*commands):
-    """Returns a store that has executed these commands."""
-    machine = KeyValueMachine(KvCodec())
-    for command in commands:
-        machine.execute(command)
-    return machine
-
-
-async def restarted(stage, **tuning):
-    """Returns the stage of a new process on the same disk, once it has had time to change the quota."""
-    await stage._stop()
-    config = replace(stage.config, tuning=replace(stage.config.tuning, **tuning))
-    stage = Stage(stage.host, config, None)
-    await stage._start()
-    await until(lambda: stage.node.role == "leader")
-    await asyncio.sleep(3 * CHECK_S)
-    return stage
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from paxos_rsm.etcd.screening import STEP_PARTS, Screen
 from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.wire.codes import StatusError
 from tests.stage import simulated, until
-from tests.unit.etcd.gateway.test_gateway_http import b64, gateway
+from tests.unit.etcd.gateway.http_client import b64, gateway
 from tests.unit.server import http_stage
 from tests.unit.server.fakes import enable_auth, screen_of
 

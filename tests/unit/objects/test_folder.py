@@ -3,31 +3,9 @@
 import pytest
 
 from paxos_rsm import Compare, EventsLost, InvalidArgument, Op
-from paxos_rsm.objects import Events, Folder, Leased, Replicated, command, query
+from paxos_rsm.objects import Folder
 from paxos_rsm.testing import InProcessCluster
-
-
-class Cart(Replicated):
-    items: list[str]
-    added: Events[str] = Events()
-
-    @command
-    def add(self, item: str) -> int:
-        self.items.append(item)
-        self.added.send(item)
-        return len(self.items)
-
-    @query
-    def has(self, item: str) -> bool:
-        return item in self.items
-
-    @command
-    def reserve(self) -> Leased:
-        return self.lease(60, self._leave)
-
-    @command
-    def _leave(self) -> None:
-        self.delete_object()
+from tests.unit.objects.samples import Cart
 
 
 @pytest.mark.slow

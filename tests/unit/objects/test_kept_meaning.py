@@ -13,8 +13,8 @@ from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.codec.node import FOR_CALL, WrongValue
 from paxos_rsm.objects.codec.reader import TypeReader
 from tests.unit.objects.rounds import call, with_effects
+from tests.unit.objects.samples import ID
 
-ID = UUID(int=1)
 Status = Enum("Status", {"NEW": 1, "PAID": 2, "SETTLED": 2})
 Other = Enum("Other", {"LOW": 1, "SETTLED": 2})
 Placed = make_dataclass("Placed", [("order", int)], frozen=True)

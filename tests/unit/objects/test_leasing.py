@@ -2,57 +2,20 @@
 
 import asyncio
 import re
-from dataclasses import dataclass
 
 import pytest
 
 from paxos_rsm import CommandFailed, InvalidArgument, LeaseLost
 from paxos_rsm.machines.base import Position, Timeout, Timer
-from paxos_rsm.objects import Leased, Replicated, Seconds, command, query
+from paxos_rsm.objects import Leased, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import InProcessCluster, simulate
 from tests.stage import until
+from tests.unit.objects.desks import Desks, Key
 
 AT = Position(1, 0)
-
-
-@dataclass(frozen=True)
-class Key:
-    name: str
-    doors: set[str]
-
-
-class Desks(Replicated):
-    """Desks that visitors use while they are here."""
-
-    used: dict[str, int]
-    left: int = 0
-
-    @command(raises=LookupError)
-    def sit_down(self, name: str, seconds: Seconds = 1) -> Leased:
-        if name in self.used:
-            raise LookupError(name)
-        leased = self.lease(seconds, self.stand_up, name)
-        self.used[name] = leased.id
-        return leased
-
-    @command
-    def take_key(self, name: str) -> Leased[Key]:
-        return self.lease(5, self.stand_up, name, value=Key(name, {"b", "a"}))
-
-    @command
-    def stand_up(self, name: str) -> None:
-        self.left += self.used.pop(name, None) is not None
-
-    @command
-    def stay(self, name: str) -> bool:
-        return name in self.used and self.cancel(self.used[name])
-
-    @query
-    def is_free(self, name: str) -> bool:
-        return name not in self.used
 
 
 class Garage(Replicated):

@@ -6,7 +6,7 @@ from paxos_rsm import InvalidArgument, Op, UnreadableResult
 from paxos_rsm.objects import Folder, command
 from paxos_rsm.server.bootstrap.machine_loading import load_store
 from tests.stage import simulated, staged, until
-from tests.unit.objects.test_folder import Cart
+from tests.unit.objects.samples import Cart
 
 pytestmark = simulated
 

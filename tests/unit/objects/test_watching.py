@@ -9,7 +9,7 @@ from paxos_rsm.machines.base import Position
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.testing import InProcessCluster
-from tests.unit.objects.state.test_events import Auction, Bid
+from tests.unit.objects.auction import Auction, Bid
 
 AT = Position(1, 0)
 

@@ -11,10 +11,7 @@ from paxos_rsm.recipes.coordination import SWEPT_AT_ONCE
 from paxos_rsm.testing import InProcessCluster, simulate
 from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.recipes.machines import RecipeRunner
-
-
-class Printers(Semaphore):
-    LIMIT = 2
+from tests.unit.recipes.samples import Printers
 
 
 def test_a_semaphore_permit_expires_unless_its_holder_renews_it():

@@ -5,10 +5,7 @@ import pytest
 from paxos_rsm.recipes import Queue
 from paxos_rsm.testing import simulate
 from tests.unit.recipes.machines import RecipeRunner
-
-
-class Jobs(Queue[str]):
-    """Jobs that are texts."""
+from tests.unit.recipes.samples import Jobs
 
 
 def test_items_come_in_order_and_urgent_ones_first():

@@ -17,7 +17,7 @@ import pytest
 
 from examples.counter import Counter
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.config import Tuning
 from paxos_rsm.errors import ConfigError, DirectoryLocked, DirectoryUnusable, IdentityMismatch
 from paxos_rsm.lab.local.in_process import InProcessCluster
 from paxos_rsm.lab.local.ports import PortHolder
@@ -29,6 +29,7 @@ from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.calls import SessionClient, call, refused
 from tests.stage import until
 from tests.unit.server.fakes import get, put
+from tests.unit.server.sandbox import Sandbox
 
 NOT_SERVING, SERVING = b"\x08\x02", b"\x08\x01"
 READS = 50
@@ -42,31 +43,6 @@ class Breakable(Counter):
         if command == b"break":
             raise ZeroDivisionError("this machine is broken")
         return super().apply(command, at)
-
-
-class Sandbox:
-    """A temporary directory and free ports. ``config()`` returns the settings of a single server on new ports."""
-
-    def __init__(self, directory, ports):
-        self.directory = directory
-        self.ports = ports
-
-    def config(self, **more):
-        client, peer = self.ports.take(2)
-        return ServerConfig(
-            name="n1",
-            data_dir=str(self.directory / "n1"),
-            listen_client_urls=(f"http://127.0.0.1:{client}",),
-            listen_peer_urls=(f"http://127.0.0.1:{peer}",),
-            tuning=Tuning(
-                tick_ms=5,
-                heartbeat_ms=10,
-                election_timeout_ms=400,
-                shutdown_grace_ms=2_000,
-                log_segment_bytes=4 << 20,
-            ),
-            **more,
-        )
 
 
 @pytest.fixture

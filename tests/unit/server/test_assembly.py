@@ -1,10 +1,7 @@
 """The state from which a replica starts, depending on its directory. test_app.py shows that it runs."""
 
-from contextlib import closing
-
 import pytest
 
-from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.api.identity import SERVER
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
@@ -18,16 +15,8 @@ from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, HALVE_ON_WRITE, SetRules
 from paxos_rsm.server.assembly import ServerHost, make_replica
-from tests.unit.core.datadir import helpers
 from tests.unit.core.replica.harness import Journal
-
-CONFIG = ServerConfig(name="n1")
-
-
-def opened(files, **changes):
-    """Opens the data directory, as a context manager."""
-    ids = {"cluster_id": CONFIG.cluster_id, "member_id": CONFIG.member_id}
-    return closing(helpers.opened(files, "/data", repair=True, **ids, **changes))
+from tests.unit.server.directories import CONFIG, opened
 
 
 def grow(directory):

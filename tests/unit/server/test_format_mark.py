@@ -13,8 +13,8 @@ from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.types import HALVE, HALVE_ON_WRITE, Put, SetRules
 from paxos_rsm.server.format_mark import mark_if_needed
-from tests.unit.machines.kv.test_reserve import store
-from tests.unit.server.test_assembly import opened
+from tests.unit.machines.kv.small_store import store
+from tests.unit.server.directories import opened
 
 NEW = SetRules(9, 9, 128, HALVE_ON_WRITE)
 

@@ -8,6 +8,7 @@ from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.core.datadir.identity import Identity, write_identity
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
+from tests.unit.settings.directories import put_data
 
 PEER, OTHER_PEER = "http://127.0.0.1:2380", "http://127.0.0.1:2382"
 
@@ -29,12 +30,6 @@ def written(path, text):
     """Writes a file and returns its path."""
     path.write_bytes(text.encode())
     return path
-
-
-def put_data(directory, name="default"):
-    """Creates a data directory with the identity of a member."""
-    directory.mkdir()
-    write_identity(RealFiles(), str(directory), Identity(1, 2, name, 3))
 
 
 # ---- variables ---------------------------------------------------------------------------------------------

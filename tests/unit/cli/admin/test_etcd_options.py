@@ -4,13 +4,12 @@ import socket
 
 import pytest
 
-from tests.unit.cli.admin.test_server import served  # noqa: F401 (a fixture)
 from tests.unit.cli.helpers import run
 from tests.unit.core.transport.helpers import free_ports
-from tests.unit.settings.test_sources import put_data
+from tests.unit.settings.directories import put_data
 
 
-def test_options_may_have_one_dash_and_switches_need_no_value(served):  # noqa: F811
+def test_options_may_have_one_dash_and_switches_need_no_value(served):
     """The second ``-name`` is the value of the token, not an option. Options without effect get a warning each."""
     result = run(
         *(
@@ -34,7 +33,7 @@ def test_options_may_have_one_dash_and_switches_need_no_value(served):  # noqa: 
     assert named == ["--enable-v2", "--pre-vote", "--feature-gates"]
 
 
-def test_our_option_wins_over_etcds_option_for_the_same_setting(served):  # noqa: F811
+def test_our_option_wins_over_etcds_option_for_the_same_setting(served):
     result = run("server", "--watch-progress-notify-interval=5s", "--watch-progress-notify-ms=200")
     assert served[0].tuning.watch_progress_notify_ms == 200
     assert "--watch-progress-notify-interval has no effect: --watch-progress-notify-ms" in result.stderr
@@ -43,7 +42,7 @@ def test_our_option_wins_over_etcds_option_for_the_same_setting(served):  # noqa
 @pytest.mark.parametrize(
     "name", ["ETCD_LISTEN_METRICS_URLS", "ETCD_PEER_TRUSTED_CA_FILE", "ETCD_LOG_OUTPUTS"]
 )
-def test_a_stray_variable_does_not_stop_a_server_that_has_data(served, tmp_path, monkeypatch, name):  # noqa: F811
+def test_a_stray_variable_does_not_stop_a_server_that_has_data(served, tmp_path, monkeypatch, name):
     """The variable has a value that cannot work. The server warns, and gets the same settings as without it."""
     put_data(tmp_path / "data")
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
@@ -58,7 +57,7 @@ def test_a_stray_variable_does_not_stop_a_server_that_has_data(served, tmp_path,
     assert served[0] == served[1]
 
 
-def test_the_password_of_bitnamis_image_is_not_ignored_silently(served, monkeypatch):  # noqa: F811
+def test_the_password_of_bitnamis_image_is_not_ignored_silently(served, monkeypatch):
     monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
     assert "ETCD_ROOT_PASSWORD has no effect" in run("server").stderr
 

@@ -2,31 +2,10 @@
 
 import os
 import signal
-import sys
-import types
-
-import pytest
 
 from paxos_rsm.cli.admin import server as module
 from paxos_rsm.config import OPTIONS, ServerConfig
 from tests.unit.cli.helpers import check_refused, run
-
-
-@pytest.fixture
-def served(monkeypatch):
-    """Replaces the server by a fake. Returns a list that collects the config of each start."""
-    configs = []
-
-    def run_server(config):
-        configs.append(config)
-        return 3 if config.name == "fails" else 0
-
-    fake = types.ModuleType("paxos_rsm.server.app")
-    vars(fake)["run_server"] = run_server
-    monkeypatch.setitem(sys.modules, "paxos_rsm.server.app", fake)
-    for option in OPTIONS:
-        monkeypatch.delenv(option.env, raising=False)
-    return configs
 
 
 def test_without_flags_the_server_gets_the_default_config(served):

@@ -12,7 +12,7 @@ from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.cluster_check import ask_cluster, differences, other_version
 from paxos_rsm.wire.codes import StatusCode
-from tests.unit.server.monitoring.test_problems import refusing, server
+from tests.unit.server.monitoring.reports import refusing, server
 
 NOBODY = "127.0.0.1:1"
 

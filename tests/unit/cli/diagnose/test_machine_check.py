@@ -13,9 +13,14 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.util.os import file_io, optional_calls, resources
 from paxos_rsm.util.tls.certificates import end_of
 from tests.support.certificates import EXPIRED_DAYS, Authority
-from tests.unit.cli.admin.test_verify import damage, directory, opened  # noqa: F401  a fixture
+from tests.unit.cli.data_directories import damage, opened, stopped_server
 
 Disk = namedtuple("Disk", "total used free")
+
+
+@pytest.fixture
+def directory(tmp_path):
+    return stopped_server(tmp_path)
 
 
 @pytest.fixture(autouse=True)
@@ -33,7 +38,7 @@ def texts(problems):
     return [each.text for each in problems]
 
 
-def test_a_small_disk_is_a_problem_only_if_it_has_no_log_yet(directory, tmp_path_factory, monkeypatch):  # noqa: F811
+def test_a_small_disk_is_a_problem_only_if_it_has_no_log_yet(directory, tmp_path_factory, monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(64 << 20, 0, 60 << 20))
     assert "--log-segment-bytes" in check_machine(tmp_path_factory.mktemp("empty"))[0].remedy
     assert check_machine(directory) == []
@@ -54,7 +59,7 @@ def test_a_slow_disk_little_space_few_descriptors_and_a_bad_clock_are_reported(t
     ]
 
 
-def test_a_directory_is_reported_as_intact_in_use_or_damaged(directory):  # noqa: F811
+def test_a_directory_is_reported_as_intact_in_use_or_damaged(directory):
     assert check_directory(directory) == []
 
     # A running server locks the directory.
@@ -79,7 +84,7 @@ def test_a_directory_is_reported_as_intact_in_use_or_damaged(directory):  # noqa
 
 
 @pytest.mark.parametrize(("why", "word"), [("it is old", "as a copy"), (str(LogForked("a proof")), "forked")])
-def test_a_refused_directory_is_a_copy_or_has_forked(directory, why, word):  # noqa: F811
+def test_a_refused_directory_is_a_copy_or_has_forked(directory, why, word):
     server = opened(directory)
     server.mark_refused(why)
     server.close()

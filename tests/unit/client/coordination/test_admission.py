@@ -10,8 +10,9 @@ from paxos_rsm import Busy, InvalidArgument
 from paxos_rsm.client.coordination import hold_key, waiters
 from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.locking import admission
-from tests.stage import settle, simulated
-from tests.unit.locking.contenders import begin, keys
+from tests.stage import simulated
+from tests.unit.client.coordination.contenders import holders, queued
+from tests.unit.locking.contenders import keys
 
 pytestmark = simulated
 
@@ -22,19 +23,6 @@ async def kv(stage, monkeypatch, request):
     monkeypatch.setattr(hold_key, "SHORT_QUEUE", request.param)
     async with stage.client() as client:
         yield client.namespace("app/")
-
-
-async def queued(locks):
-    """Starts ``acquire`` on each lock in order, without waiting for admission. Returns the locks."""
-    for lock in locks:
-        (await begin(lock.acquire())).add_done_callback(lambda task: task.cancelled() or task.exception())
-    return locks
-
-
-async def holders(locks):
-    """Returns the indexes of the locks that are held."""
-    await settle()
-    return [number for number, lock in enumerate(locks) if lock.held]
 
 
 async def test_a_semaphore_admits_the_next_whichever_holder_leaves(kv):

@@ -14,7 +14,7 @@ from paxos_rsm import AsyncClient, InvalidArgument
 from paxos_rsm.client.coordination.cron import CronTimetable
 from paxos_rsm.client.coordination.intervals import SLEEP_S_MAX
 from tests.stage import simulated, until
-from tests.unit.client.coordination.test_runner import forever
+from tests.unit.client.runs import forever
 
 pytestmark = simulated
 

@@ -18,8 +18,7 @@ from paxos_rsm.locking.queue_entries import in_order
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import DeleteRange
 from tests.stage import TEST_S_MAX, settle, simulated
-from tests.unit.client.coordination.test_admission import holders, queued
-from tests.unit.client.coordination.test_hold import ann
+from tests.unit.client.coordination.contenders import ann, holders, queued
 from tests.unit.locking.contenders import stored
 
 pytestmark = simulated

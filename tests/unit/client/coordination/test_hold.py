@@ -2,7 +2,6 @@
 
 import asyncio
 import pickle
-from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -14,7 +13,7 @@ from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.machines.kv.types import Compact
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import settle, simulated, staged, until
-from tests.unit.client.coordination.test_locks import until_queued
+from tests.unit.client.coordination.contenders import ann, until_queued
 from tests.unit.client.interrupted import Desks
 from tests.unit.locking.contenders import begin, expire, granted, keys, watched
 
@@ -273,24 +272,6 @@ async def test_max_hold_s_counts_from_each_admission(kv):
 
 
 # ---- access control --------------------------------------------------------------------------------------
-
-
-@asynccontextmanager
-async def ann(stage):
-    """Yields a client that may only use keys below ``l/``, and a function that runs a command as root."""
-    for line in (
-        "UserAdd name: 'root' password: 'p'",
-        "UserGrantRole user: 'root' role: 'root'",
-        "UserAdd name: 'ann' password: 'p'",
-        "RoleAdd name: 'r'",
-        "RoleGrantPermission name: 'r' perm { permType: READWRITE key: 'l/' range_end: 'l0' }",
-        "UserGrantRole user: 'ann' role: 'r'",
-        "AuthEnable",
-    ):
-        await stage.call(f"Auth/{line}")
-    token = (await stage.call("Auth/Authenticate name: 'root' password: 'p'")).token
-    async with stage.client(user="ann", password="p") as kv:
-        yield kv, lambda line: stage.call(f"Auth/{line}", token=token)
 
 
 async def test_permissions_below_the_name_suffice(stage):

@@ -13,6 +13,7 @@ from paxos_rsm import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable,
 from paxos_rsm.core.codec.frames import expire_frame
 from paxos_rsm.locking import lease_ids
 from tests.stage import settle, simulated
+from tests.unit.client.coordination.contenders import until_queued
 from tests.unit.locking.contenders import begin, expire
 
 pytestmark = simulated
@@ -27,13 +28,6 @@ async def kv(stage):
 
 async def all_keys(kv):
     return [each.key for each in await kv.range(prefix="")]
-
-
-async def until_queued(kv, name, count):
-    """Waits until the queue of the lock ``name`` has ``count`` keys, including that of the holder."""
-    async with asyncio.timeout(20), kv.watch(prefix=name + "/") as watch:
-        while len(await kv.range(prefix=name + "/")) != count:
-            await watch.next()
 
 
 async def test_the_key_has_etcds_format_and_the_token_is_its_create_revision(kv):

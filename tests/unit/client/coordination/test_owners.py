@@ -15,8 +15,8 @@ from paxos_rsm import Busy, Client, InvalidArgument, LeaseLost
 from paxos_rsm.client.coordination import owners
 from paxos_rsm.client.coordination.hold import HoldDriver
 from tests.stage import settle, simulated
-from tests.unit.client.test_blocking import run
-from tests.unit.client.test_client import in_thread
+from tests.unit.client.programs import in_thread
+from tests.unit.client.threads import run
 from tests.unit.locking.contenders import begin, keys
 
 

@@ -20,23 +20,13 @@ from paxos_rsm import (
     UnknownOutcome,
 )
 from tests.stage import settle, simulated, staged, until
+from tests.unit.client.runs import CALLS, each_call, forever
 
 pytestmark = simulated
 
-CALLS = {
-    "leader": lambda kv, work, **options: kv.run_as_leader("job", work, **options),
-    "partitions": lambda kv, work, **options: kv.run_partitions("job", [7], work, **options),
-    "every": lambda kv, work, **options: kv.run_every("job", 3600, work, **options),
-}
-each_call = pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 campaigning_call = pytest.mark.parametrize(
     "call", [CALLS["leader"], CALLS["partitions"]], ids=["leader", "partitions"]
 )
-
-
-async def forever(*_):
-    """Work that runs until it is cancelled."""
-    await asyncio.Event().wait()
 
 
 async def two_candidates(fleet, **options):

@@ -12,9 +12,9 @@ import pytest
 from paxos_rsm import DeadlineExceeded, InvalidArgument, Op, Unavailable
 from tests.integration.waiting import eventually
 from tests.stage import until
-from tests.unit.client.coordination.test_hold import ann
-from tests.unit.client.test_blocking import run
-from tests.unit.client.test_client import run as run_program
+from tests.unit.client.coordination.contenders import ann
+from tests.unit.client.programs import run as run_program
+from tests.unit.client.threads import run
 
 
 @pytest.mark.usefixtures("simulated_loop", "kv")

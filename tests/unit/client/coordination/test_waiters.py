@@ -16,7 +16,7 @@ from paxos_rsm.client.transport.stream import ServerStream
 from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.locking import admission
 from tests.stage import settle, simulated, until
-from tests.unit.client.coordination.test_admission import holders, queued
+from tests.unit.client.coordination.contenders import holders, queued
 from tests.unit.locking.contenders import begin, watched
 
 pytestmark = simulated

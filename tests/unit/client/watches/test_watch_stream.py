@@ -14,6 +14,7 @@ from paxos_rsm.client.watches import watch_stream
 from paxos_rsm.core.api.session_service import SessionService
 from tests.stage import settle, simulated, staged_cluster, until
 from tests.unit.client.calls import LONG_S
+from tests.unit.client.watches.cancellations import cancel_all
 
 pytestmark = simulated
 
@@ -37,14 +38,6 @@ async def client_of(monkeypatch):
     yield make
     for client in made:
         await client.close()
-
-
-def cancel_all(cluster, reason):
-    """Cancels all watches, as a server does if the client is too slow."""
-    for call in cluster._etcd._watches.streams:
-        for watch in list(call._watches.values()):
-            watch.hub_watch.cancel()
-            call.watch_ended(watch, 0, watch.hub_watch.next_revision, reason)
 
 
 async def take(watch, count):

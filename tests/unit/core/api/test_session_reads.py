@@ -21,7 +21,7 @@ from paxos_rsm.wire.limits import MIB
 from paxos_rsm.wire.memory_budget import MemoryPool
 from tests.calls import SessionClient
 from tests.stage import settle, simulated, staged, until
-from tests.unit.core.api.test_session_service import account_of, opened, streams
+from tests.unit.core.api.sessions import account_of, opened, streams
 from tests.unit.server.fakes import enable_auth, get, other_work, put
 
 pytestmark = simulated

@@ -29,28 +29,12 @@ from paxos_rsm.wire.limits import KIB, MIB
 from paxos_rsm.wire.memory_budget import MemoryPool
 from tests.calls import SessionClient
 from tests.stage import REQUEST_BYTES_MAX, settle, simulated, staged, until
+from tests.unit.core.api.sessions import account_of, opened, streams
 from tests.unit.server.fakes import enable_auth, get, put
 
 pytestmark = simulated
 
 FRAME_BYTES_MAX = REQUEST_BYTES_MAX + KIB
-
-
-async def opened(stage, token=""):
-    """Returns a client with an open session."""
-    client = SessionClient(stage.channel, token)
-    await client.open()
-    return client
-
-
-def streams(stage):
-    """Returns the server's open session streams."""
-    return stage.server._sessions.streams
-
-
-def account_of(stage):
-    """Returns the server's memory budget for requests and responses."""
-    return stage.server._grpc.calls.budget
 
 
 def revision_of(result):

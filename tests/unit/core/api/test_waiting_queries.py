@@ -17,7 +17,7 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.wire.codes import StatusCode
 from tests.calls import SessionClient
 from tests.stage import settle, simulated, staged, until
-from tests.unit.objects.state.test_events import Auction, Bid
+from tests.unit.objects.auction import Auction, Bid
 from tests.unit.server.fakes import enable_auth
 
 pytestmark = simulated

@@ -1,28 +1,12 @@
 """Files of the wrong user are named, with the cure. These tests need root."""
 
-import os
-import tempfile
-from pathlib import Path
-
 import pytest
 
 from paxos_rsm.core.datadir.owners import check_owners
 from paxos_rsm.errors import DirectoryUnusable
 from paxos_rsm.util.os import accounts
 from tests.unit.cli.helpers import run
-
-OWNER = 54_321
-"""A user without an account."""
-
-
-def directory_of_owner():
-    """Yields a directory of another user, in a folder that all users may enter."""
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            os.chown(folder, OWNER, OWNER)
-        except OSError:
-            pytest.skip("only root can act as another user")
-        yield Path(folder)
+from tests.unit.core.datadir.other_owner import OWNER, directory_of_owner
 
 
 @pytest.fixture

@@ -1,9 +1,7 @@
 """Checking a directory without a server: the report on each file, and whether a start comes to the same result."""
 
 import errno
-from functools import cache
 from itertools import product
-from random import Random
 
 import pytest
 
@@ -11,37 +9,15 @@ from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.datadir.replacement import decide_replacement
 from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
 from paxos_rsm.core.datadir.verify import DirectoryVerdict, verify
-from paxos_rsm.core.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
+from paxos_rsm.core.paxos.ready import WriteDecided
 from paxos_rsm.core.paxos.types import Noop
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.core.wal.headers import RECORDS_START, segment_name
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from tests.unit.core.datadir.helpers import PATH, accepted, backup_bytes, opened, restored, take
+from tests.unit.core.datadir.used_directory import FIRST, SECOND, used
 from tests.unit.core.datadir.version_1 import version_1
-
-FIRST, SECOND = (f"{PATH}/log/{segment_name(sequence)}" for sequence in (3, 4))
-"""The first two segments that remain."""
-
-
-def used():
-    """Returns a copy of the intact directory of ``_used``."""
-    return _used().clone()
-
-
-@cache
-def _used():
-    """Returns a directory after a clean stop, with six segments, of which two are dropped, and two snapshots."""
-    files = MemoryFiles()
-    directory = opened(files)
-    writes = [accepted(slot, Random(slot).randbytes(3000), round_=2) for slot in range(1, 12)]
-    directory.log.append([*writes, WriteDecidedThrough(9)])
-    take(directory.snapshots, 4)
-    take(directory.snapshots, 6)
-    directory.log.append([WriteCompacted(4)])
-    directory.log.append([])
-    directory.close()
-    return files
 
 
 def files_of(report):

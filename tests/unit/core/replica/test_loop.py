@@ -31,7 +31,7 @@ from paxos_rsm.server.app import Server
 from tests.stage import Stage, _config, settle, simulated, staged_cluster, until
 from tests.unit.core.replica.harness import Journal, Sink
 from tests.unit.core.replica.journals import opened, read, status, stopped_by, write
-from tests.unit.server.test_app import Sandbox
+from tests.unit.server.sandbox import Sandbox
 
 
 @pytest.fixture

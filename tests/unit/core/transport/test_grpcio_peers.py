@@ -23,7 +23,7 @@ from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, RpcError, StatusCode, TlsMismatch
 from tests.support.certificates import Authority
 from tests.unit.core.transport.helpers import free_ports, hello_of, make_peer, start, until
-from tests.unit.core.transport.test_peer_tls import N1, N2, at, hellos, proof
+from tests.unit.core.transport.tls_peers import N1, N2, at, hellos, proof
 
 pytestmark = pytest.mark.slow
 

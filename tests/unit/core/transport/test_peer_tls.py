@@ -23,26 +23,7 @@ from tests.unit.core.transport.helpers import (
     until,
     url_of,
 )
-
-N1, N2 = "127.0.0.1", "localhost"
-"""The hosts of two members."""
-
-
-def at(hello, url):
-    """Returns the Hello with another peer URL."""
-    return replace(hello, member=replace(hello.member, peer_url=url))
-
-
-def hellos():
-    """Two members with https:// and hosts of their own."""
-    first, second = free_ports(2)
-    return at(hello_of(1), f"https://{N1}:{first}"), at(hello_of(2), f"https://{N2}:{second}")
-
-
-def proof(authority, *hosts, name="", days=2, **rules):
-    """Returns the TLS settings of a member whose certificate is for these hosts."""
-    files = authority.server(name or "-".join(hosts), hosts=hosts, days=days, ca_file=authority.file)
-    return PeerTls(files.for_server(), files.for_client(), **rules)
+from tests.unit.core.transport.tls_peers import N1, N2, at, hellos, proof
 
 
 async def test_members_with_their_own_certificates_are_connected(authority):

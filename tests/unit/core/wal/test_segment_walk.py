@@ -4,7 +4,7 @@ from paxos_rsm.core.datadir.verify import DirectoryVerdict, verify
 from paxos_rsm.core.wal.headers import RECORDS_START, decode_header, segment_name
 from paxos_rsm.core.wal.log_records import RecordFormat
 from tests.unit.core.datadir.helpers import PATH
-from tests.unit.core.datadir.test_verify import FIRST, used
+from tests.unit.core.datadir.used_directory import FIRST, used
 
 
 def test_a_record_that_a_start_refuses_is_the_problem_of_its_file():

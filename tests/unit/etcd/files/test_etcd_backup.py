@@ -13,7 +13,7 @@ from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, Put, Range
 from tests.support.databases import database_of
-from tests.unit.etcd.files.test_etcd_database import database, deleted, version, written
+from tests.unit.etcd.files.handmade import database, deleted, version, written
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,6 @@ from random import Random
 import pytest
 
 from paxos_rsm._proto.database_pb2 import StoredLease, StoredRole, UncheckedUser
-from paxos_rsm._proto.kv_pb2 import KeyValue
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.etcd.files.bbolt import Plan, Writer
 from paxos_rsm.etcd.files.etcd_database import COMPACTIONS, REVISION, DatabaseWriter, read_store
@@ -15,6 +14,7 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
 from tests.support.databases import content, database_of, opened, random_store, store_in
 from tests.support.forms import short_or_long
+from tests.unit.etcd.files.handmade import database, deleted, version, written
 from tests.unit.machines.kv.invariants import require_invariants
 
 
@@ -42,37 +42,6 @@ def test_writes_during_an_export_do_not_change_the_exported_state():
                 machine.execute(DeleteRange(b"1", b"2"))
                 machine.execute(Compact(machine.revision))
     assert content(store_in(b"".join(pieces))) == before
-
-
-def database(keys, **meta):
-    """Returns a database with these items in the bucket ``key``."""
-    return written({b"key": keys, b"meta": sorted((name.encode(), value) for name, value in meta.items())})
-
-
-def written(buckets):
-    """Returns a database with these items."""
-    plans = {name: Plan() for name in buckets}
-    for name, items in buckets.items():
-        plans[name].add((key, len(value)) for key, value in items)
-    return b"".join(Writer(plans).pages({name: [items] for name, items in buckets.items()}))
-
-
-def version(revision, place=0, *, key=b"k", create=None, number=1, value=b"v", lease=0):
-    """Returns the database item of a put. ``number`` is the key's version, and ``place`` the sub-revision."""
-    kv = KeyValue(
-        key=key,
-        create_revision=create or revision,
-        mod_revision=revision,
-        version=number,
-        value=value,
-        lease=lease,
-    )
-    return REVISION.pack(revision, b"_", place), kv.SerializeToString()
-
-
-def deleted(revision, key=b"k"):
-    """Returns the database item of a deletion (a tombstone)."""
-    return REVISION.pack(revision, b"_", 0) + b"t", KeyValue(key=key).SerializeToString()
 
 
 def test_an_unfinished_compaction_of_etcd_is_applied():

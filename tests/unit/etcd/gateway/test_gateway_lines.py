@@ -10,7 +10,7 @@ from paxos_rsm.etcd.gateway.gateway_calls import message_of, to_json
 from paxos_rsm.machines.kv.types import Put
 from tests.campaigns.fuzz.values import blob, number
 from tests.stage import simulated
-from tests.unit.etcd.gateway.test_gateway_http import b64, gateway
+from tests.unit.etcd.gateway.http_client import b64, gateway
 
 pytestmark = simulated
 

@@ -4,47 +4,11 @@ import asyncio
 
 import pytest
 
-from paxos_rsm.core.codec.kv import KvCodec
-from paxos_rsm.etcd.watch.watch_hub import WatchGate, WatchHub
-from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.etcd.watch.watch_hub import WatchGate
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
+from tests.unit.etcd.watch.watched_store import Store, settled
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
-
-
-class Store:
-    """A key-value machine, and the two callbacks that a hub registers at its replica."""
-
-    def __init__(self):
-        self.kv = KeyValueMachine(KvCodec())
-        self.notify = self.installing = lambda *_: None
-
-    def watch_applied(self, applied):
-        self.notify = applied
-
-    def watch_install(self, installing):
-        self.installing = installing
-
-    def turn(self, *commands):
-        """Executes commands as if in one turn. Returns the new revision."""
-        for command in commands:
-            self.kv.execute(command)
-        self.notify()
-        return self.kv.revision
-
-    def put(self, key, value=b""):
-        return self.turn(Put(key, value))
-
-    def hub(self, **options):
-        """Returns a hub over this store. ``slice_records`` and ``slice_deliveries`` limit its work in one turn."""
-        hub = WatchHub(self, self.kv)
-        self.kv.on_compaction = hub.compacting
-        for name, value in options.items():
-            setattr(hub, name, value)
-        return hub
-
-    def delete(self, key, range_end=b""):
-        return self.turn(DeleteRange(key, range_end))
 
 
 class Watcher:
@@ -69,12 +33,6 @@ def _line(event):
     key, _, _, version, value, _ = event.record
     line = f"put {key.decode()}={value.decode()}" if version else f"del {key.decode()}"
     return line if event.previous is None else f"{line} was {event.previous[4].decode()}"
-
-
-async def settled(hub):
-    """Waits until the hub has nothing left to do."""
-    while hub._step_due:  # noqa: ASYNC110 (there is no event to wait for)
-        await asyncio.sleep(0)
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from paxos_rsm.etcd.watch.watch_hub import HubWatch, KeyEvent, WatchGate, WatchH
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from tests.support.forms import short_or_long
-from tests.unit.etcd.watch.test_watch_hub import Store, settled
+from tests.unit.etcd.watch.watched_store import Store, settled
 
 KEYS = [b"a", b"ab", b"b", b"ba"]
 RANGES = [(key, b"") for key in KEYS] + [

@@ -13,7 +13,7 @@ from paxos_rsm.core.paxos.types import ConfigChange
 from paxos_rsm.lab.checks.oracle import DiskModel
 from paxos_rsm.lab.sim.network import GRACE_TICKS
 from paxos_rsm.lab.sim.server import number_of
-from tests.unit.lab.checks.test_oracle import FIRST, GENESIS, NODES, Story, X, Y, ballot
+from tests.unit.lab.checks.story import FIRST, GENESIS, NODES, Story, X, Y, ballot
 from tests.unit.lab.sim.helpers import answered, broken, busy, follower, play, until
 
 

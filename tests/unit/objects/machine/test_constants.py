@@ -1,9 +1,8 @@
 """A class constant or a declared size changes as any form does: at one place in the log, on all servers."""
 
-import linecache
 import sys
+from functools import partial
 from random import Random
-from types import ModuleType
 
 import pytest
 
@@ -11,70 +10,16 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.recipes import Semaphore
+from tests.unit.objects.machine.class_with_constants import compile_shop
 from tests.unit.objects.rounds import AT, as_released, begun, call, effects_of, proposal
 
-TEXT = """
-from dataclasses import dataclass
-from datetime import timedelta
-from enum import Enum
-from functools import cache
-from paxos_rsm.objects import Events, Replicated, command, query
-
-class Mode(Enum):
-    SLOW = 1
-    FAST = 2
-
-OF_MODULE = {value}
-
-@dataclass(frozen=True)
-class Capped:
-    count: int
-
-    def __post_init__(self):
-        object.__setattr__(self, "count", min(self.count, Shop.LIMIT))
-
-@cache
-def cached_limit():
-    return Shop.LIMIT
-
-def limit_of(shop):
-    return shop.LIMIT
-
-class Shop(Replicated):
-    LIMIT = {value}
-    SECRET = "no command uses this"
-    sold: Events[str] = Events(keep={keep})
-
-    @classmethod
-    def of_class(cls):
-        return cls.LIMIT
-
-    @command
-    def sell(self) -> str:
-        self.sold.send(repr({read}))
-        return repr((list(self.sold)[-1], len(list(self.sold))))
-
-    @query
-    def limit(self) -> str:
-        return repr(self.LIMIT)
-"""
 READS = ["self.LIMIT", "Shop.LIMIT", "type(self).LIMIT", "self.of_class()", "limit_of(self)"]
 VALUES = ["1", "1.0", "3", "None", "('a', 2)", "{'a': {1}}", "timedelta(1)", "Mode.FAST", "b'x'"]
 
 
 @pytest.fixture
 def shop(monkeypatch):
-    """A function that compiles TEXT. ``value`` is the source of LIMIT, and ``read`` is how ``sell`` reads it."""
-
-    def build(value, keep=2, read="self.LIMIT"):
-        text, module = TEXT.format(value=value, keep=keep, read=read), ModuleType("limited")
-        name = f"<limited {value} {keep} {read}>"
-        linecache.cache[name] = len(text), None, text.splitlines(keepends=True), name
-        monkeypatch.setitem(sys.modules, "limited", module)
-        exec(compile(text, name, "exec"), vars(module))
-        return module.Shop
-
-    return build
+    return partial(compile_shop, monkeypatch)
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.contract import Breach, EffectCheck
 from tests.support.raised import raised
 from tests.unit.objects import record_programs
-from tests.unit.objects.machine import test_plain_twin
+from tests.unit.objects.machine import twins
 from tests.unit.objects.places import AT, restored
 from tests.unit.objects.record_programs import Job, has_alias, programs
 from tests.unit.objects.rounds import begun, effects_of, execute, recorded, with_effects
@@ -106,7 +106,7 @@ class Nested(PlainNested, Replicated):
 
 
 PROGRAMS = {
-    "collections": (test_plain_twin.Twin, test_plain_twin.Plain, test_plain_twin.OPERATIONS),
+    "collections": (twins.Twin, twins.Plain, twins.OPERATIONS),
     "nested": (Nested, PlainNested, NESTED),
     "records": (record_programs.Jobs, record_programs.PlainJobs, record_programs.OPERATIONS),
 }

@@ -9,16 +9,11 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from tests.campaigns.programs.class_versions import SAFE, UNION, made
+from tests.unit.objects.machine.logged_forms import OLD, server
 from tests.unit.objects.rounds import AT, begun, call, effects_of, execute, proposal, time_out
 
-OLD = made(UNION)
 MARKS = SAFE["another attribute and command"]
 MORE = made(UNION | SAFE["a dataclass has another field"] | MARKS)
-
-
-def server(cls):
-    """Returns a machine for the class, with an empty log."""
-    return ObjectMachine(cls())
 
 
 def test_new_code_does_the_same_as_old_code_until_all_servers_have_it():

@@ -1,6 +1,6 @@
 """Caches in the logs from before the strict rules."""
 
-from tests.unit.objects.machine.test_caches import WAYS, Raffle
+from tests.unit.objects.machine.caching_class import WAYS, Raffle
 from tests.unit.objects.places import AT, call, lenient
 
 

@@ -10,9 +10,9 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import MARK, RETURNED
 from paxos_rsm.objects.remote import AsyncObject
+from tests.unit.objects.desks import Desks
 from tests.unit.objects.places import lenient
 from tests.unit.objects.rounds import AT, execute, proposal
-from tests.unit.objects.test_leasing import Desks
 
 
 def test_a_lease_without_a_value_is_encoded_as_by_releases_that_had_no_values():

@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects import Leased, Replicated, command
-from tests.unit.objects.machine.test_forms_in_log import OLD, server
+from tests.unit.objects.machine.logged_forms import OLD, server
 from tests.unit.objects.rounds import AT, call, proposal
 
 

@@ -12,10 +12,10 @@ from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
 from tests.support.raised import raised
-from tests.unit.objects.machine.test_variants import begin_form, restarted
+from tests.unit.objects.machine.diary import begin_form, restarted
 from tests.unit.objects.places import AT, call, lenient
 from tests.unit.objects.rounds import as_released
-from tests.unit.objects.state.test_models import Cash, Receipt, Shop, Tip, with_fields
+from tests.unit.objects.state.model_classes import Cash, Receipt, Shop, Tip, with_fields
 
 
 def test_an_invalid_dataclass_in_an_old_log_is_still_executed():

@@ -23,7 +23,7 @@ from tests.unit.objects.places import (
     strict,
     with_frames_left,
 )
-from tests.unit.objects.state.test_nesting import Branch, Forum, Leaf, Reply, encoded_argument, replies
+from tests.unit.objects.state.nested_values import Branch, Forum, Leaf, Reply, encoded_argument, replies
 
 
 class Colour(Enum):

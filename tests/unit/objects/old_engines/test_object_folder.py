@@ -1,7 +1,7 @@
 """Folders in a log without forms."""
 
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
-from tests.unit.objects.machine.test_object_folder import Cart, call, of_first_release
+from tests.unit.objects.machine.carts import Cart, call, of_first_release
 
 
 class Later:

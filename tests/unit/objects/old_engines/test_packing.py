@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects import Packing
-from tests.unit.objects.test_packing import AT, Market, machine_of, market, restored
+from tests.unit.objects.market import AT, Market, machine_of, market, restored
 
 
 def test_a_packing_waits_until_all_servers_have_it():

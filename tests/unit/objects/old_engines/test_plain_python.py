@@ -13,8 +13,8 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.unit.objects.old_engines.first_edition import of_first_edition
+from tests.unit.objects.plain_classes import Account, Failing, ShopError, TooFew, account, with_old_log
 from tests.unit.objects.rounds import AT, call, proposal, time_out
-from tests.unit.objects.test_plain_python import Account, Failing, ShopError, TooFew, account, with_old_log
 
 
 def test_decorators_begin_with_the_edition_also_for_timers():

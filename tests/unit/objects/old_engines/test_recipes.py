@@ -6,8 +6,7 @@ from paxos_rsm import InvalidArgument
 from paxos_rsm.recipes import Schedule
 from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.recipes.machines import RecipeRunner
-from tests.unit.recipes.test_coordination import Printers
-from tests.unit.recipes.test_queue import Jobs
+from tests.unit.recipes.samples import Jobs, Printers
 
 
 def test_a_duplicate_name_cannot_take_over_a_permit_after_the_upgrade():

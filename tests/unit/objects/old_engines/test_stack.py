@@ -12,7 +12,7 @@ from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import CALLS_MAX, LARGE_STACK
 from tests.unit.objects.places import AT, call, everywhere, lenient, recursion_limit, strict, with_frames_left
-from tests.unit.objects.state.test_stack import Diver, plain
+from tests.unit.objects.state.diver import Diver, plain
 
 
 def or_nothing(levels):

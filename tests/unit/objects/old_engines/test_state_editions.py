@@ -11,7 +11,7 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.support.raised import raised
-from tests.unit.objects.machine.test_variants import AT, LOCAL, Diary, begin_form, call, restarted
+from tests.unit.objects.machine.diary import AT, LOCAL, Diary, begin_form, call, restarted
 
 FAILING = ("count", "push", "dump", "pay")
 

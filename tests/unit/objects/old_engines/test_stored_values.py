@@ -15,10 +15,9 @@ from tests.support.raised import raised
 from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.objects.places import lenient
 from tests.unit.objects.rounds import as_released, begun, call
-from tests.unit.objects.state.test_encodings import Worker
-from tests.unit.objects.state.test_stored_collections import REASON, Rows, run_three_commands
-from tests.unit.objects.test_conversions import CONVERTED, Scores
-from tests.unit.objects.test_kept_meaning import ID
+from tests.unit.objects.samples import ID, Worker
+from tests.unit.objects.scores import CONVERTED, Scores
+from tests.unit.objects.state.rows import REASON, Rows, run_three_commands
 
 
 @attrs.define

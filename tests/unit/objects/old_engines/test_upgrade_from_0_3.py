@@ -18,11 +18,11 @@ from paxos_rsm.objects.replay.old_rules import OldRules
 from paxos_rsm.objects.replay.old_shapes import old_shape
 from paxos_rsm.objects.replay.text_forms import text_form
 from paxos_rsm.objects.state.journal import Journal
-from tests.unit.objects.machine.test_deployments import RECORDS, Servers
-from tests.unit.objects.machine.test_initial_values import Raffle
+from tests.unit.objects.machine.servers import RECORDS, Servers
 from tests.unit.objects.places import shape_of
 from tests.unit.objects.rounds import AT, proposal
-from tests.unit.objects.state.test_loans import Account, Box, Post, Savings
+from tests.unit.objects.samples import Raffle
+from tests.unit.objects.state.records import Account, Box, Post, Savings
 
 
 def test_a_form_waits_while_a_value_of_release_0_3_cannot_be_converted(monkeypatch, caplog):

@@ -10,7 +10,7 @@ from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Events, Replicated, command
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
-from tests.unit.objects.machine.test_object_machine import AT, Alarm, call
+from tests.unit.objects.machine.alarm import AT, Alarm, call
 
 
 class Before:

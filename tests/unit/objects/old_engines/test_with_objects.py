@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.machines.base import CLOCK, Timeout
-from tests.unit.objects.machine.test_with_objects import (
+from tests.unit.objects.machine.timed_store import (
     AT,
     BELL,
     Leader,

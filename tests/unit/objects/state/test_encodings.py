@@ -5,7 +5,6 @@ import enum
 from collections import deque
 from dataclasses import dataclass, replace
 
-import attrs
 import msgspec
 
 from paxos_rsm.errors import InvalidArgument
@@ -17,6 +16,7 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
 from tests.support.forms import long_only
 from tests.support.raised import raised
+from tests.unit.objects.samples import Worker
 
 
 @dataclass(frozen=True)
@@ -28,12 +28,6 @@ class Waiting:
 class Running:
     since: datetime.datetime | str
     by: "Worker | None" = None
-
-
-@attrs.frozen
-class Worker:
-    name: str
-    skills: frozenset[str] = frozenset()
 
 
 class Priority(enum.Enum):

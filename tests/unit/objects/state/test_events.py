@@ -1,36 +1,11 @@
 """Events are part of the state: numbered, undone with their command, and kept in a limited number."""
 
-from dataclasses import dataclass
-
 import pytest
 
-from paxos_rsm.objects import Events, Replicated, command
+from paxos_rsm.objects import Events, Replicated
 from paxos_rsm.objects.definition import definition_of
 from tests.support.raised import raised
-
-
-@dataclass(frozen=True)
-class Bid:
-    by: str
-    amount: int
-
-
-class TooLow(Exception): ...
-
-
-class Auction(Replicated):
-    """Sells one thing."""
-
-    bids: Events[Bid] = Events(keep=3)
-    highest: int = 0
-
-    @command(raises=TooLow)
-    def bid(self, by: str, amount: int) -> int:
-        self.bids.send(Bid(by, amount))
-        if amount <= self.highest:
-            raise TooLow
-        self.highest = amount
-        return self.bids.position
+from tests.unit.objects.auction import Auction, Bid, TooLow
 
 
 def test_the_last_events_are_kept_with_their_positions():

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, make_dataclass
 from functools import cached_property
 from itertools import count
 from random import Random
-from typing import Any, Generic, NotRequired, TypedDict, TypeVar
+from typing import Any
 from uuid import UUID, uuid4
 
 import attrs
@@ -26,28 +26,7 @@ from tests.support.raised import raised
 from tests.unit.objects.places import AT, call, restored, shape_of
 from tests.unit.objects.record_programs import OPERATIONS, Jobs, PlainJobs, has_alias, programs
 from tests.unit.objects.rounds import begun, execute, recorded, with_effects
-
-T = TypeVar("T")
-
-
-@dataclass
-class Account:
-    balance: int = 0
-    entries: list[int] = field(default_factory=list)
-
-    @cached_property
-    def total(self):
-        return sum(self.entries)
-
-    def book(self, amount):
-        self.balance += amount
-        self.entries.append(amount)
-
-
-@dataclass
-class Savings(Account):
-    rate: float = 0.1
-
+from tests.unit.objects.state.records import Account, Box, Post, Savings
 
 MISTAKES = {
     "two places": lambda ledger: ledger.accounts.update(b=ledger.accounts["a"]),
@@ -334,18 +313,8 @@ def stored(annotation, value, read_as=None):
     return later.read(shape.parts(shape.store(value, Journal())), Journal()).lend()
 
 
-@dataclass(slots=True)
-class Box(Generic[T]):
-    content: T
-
-
 class Secretive(pydantic.BaseModel):
     _key: int = 0
-
-
-class Post(TypedDict):
-    title: str
-    replies: NotRequired[list["Post"]]
 
 
 @dataclass

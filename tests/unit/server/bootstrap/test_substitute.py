@@ -11,7 +11,7 @@ from paxos_rsm.core.datadir.identity import read_identity
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.server.bootstrap.substitute import _is_obsolete
-from tests.unit.server.bootstrap.test_forcing import INCARNATION, LOG, OLD, PATH, survivor
+from tests.unit.server.bootstrap.survivors import INCARNATION, LOG, OLD, PATH, survivor
 
 OTHER = Member(0x222, 2, "n2", "http://h2:2")
 SUBSTITUTE = Member(0, 9, "n1", "http://h1:1", learner=True)

@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm.wire.http1 import http_connection
 from tests.stage import simulated, until
-from tests.unit.etcd.gateway.test_gateway_http import b64, gateway
+from tests.unit.etcd.gateway.http_client import b64, gateway
 from tests.unit.server.fakes import enable_auth
 from tests.unit.server.http_stage import METRICS_PORT, PORT
 
