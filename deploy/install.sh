@@ -53,7 +53,7 @@ fi
 
 if [ -n "$wheel" ]; then
     [ -x /opt/paxos-rsm/bin/pip ] || python3 -m venv /opt/paxos-rsm
-    /opt/paxos-rsm/bin/pip install --quiet "${wheel}[cli,tls,auth,objects]"
+    /opt/paxos-rsm/bin/pip install --quiet "${wheel}[tls,auth,objects]"
 fi
 [ -x /opt/paxos-rsm/bin/paxos-rsm ] || fail "/opt/paxos-rsm does not have the program; also name its wheel"
 ln -sf /opt/paxos-rsm/bin/paxos-rsm /usr/local/bin/

@@ -6,7 +6,7 @@ apt-get update
 apt-get install -y --no-install-recommends python3-venv
 rm -rf /var/lib/apt/lists/*
 python3 -m venv /opt/paxos-rsm
-/opt/paxos-rsm/bin/pip install --no-cache-dir "$(ls ./paxos_rsm-*.whl)[cli,auth,objects]"
+/opt/paxos-rsm/bin/pip install --no-cache-dir "$(ls ./paxos_rsm-*.whl)[auth,objects]"
 install -m 755 etcd /usr/local/bin/
 groupadd --gid 10001 paxos-rsm
 useradd --uid 10001 --gid 10001 --home-dir /var/lib/paxos-rsm --no-create-home --shell /usr/sbin/nologin paxos-rsm

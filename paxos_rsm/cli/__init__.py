@@ -31,7 +31,7 @@ def main() -> None:
         from paxos_rsm.util.missing_packages import remedy
 
         missing = error.name or "a module"
-        message = f"the command line needs {missing}, which is not installed: {remedy('cli')}"
+        message = f"the command line needs {missing}, which is not installed: {remedy()}"
         print(f"Error: {message}", file=sys.stderr)
         sys.exit(1)
     # Hides gRPC's own log lines about closed connections. GRPC_VERBOSITY=info shows them.

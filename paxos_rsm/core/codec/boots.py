@@ -10,10 +10,10 @@ BOOTS_MAX = 200
 
 
 class Boot(NamedTuple):
-    """One start of a server on a data directory."""
+    """One start of a server on a data directory. Its protobuf message is named ``Life``."""
 
     process: int
-    """A random number, not 0. Two copies of a directory draw different ones."""
+    """The boot ID: a random number, not 0. Two copies of a directory draw different ones."""
     began_at: int
     """Number of the last record that the log had at this start."""
 

@@ -1,7 +1,7 @@
 """Returns free memory of glibc's heap to the system. Does nothing with other allocators.
 
-By itself, glibc keeps all memory below the last block in use. Its ``malloc_trim`` locks the heap for a tenth of a
-second per gigabyte, which stops the event loop even if another thread calls it. So :func:`return_free_memory` allocates
+By itself, glibc keeps all memory below the last block in use. Its ``malloc_trim`` locks the heap until it has
+finished (ADR 26), which stops the event loop even if another thread calls it. So :func:`return_free_memory` allocates
 the free blocks, the largest first, discards their pages, and frees them again. That can be done in short steps.
 """
 

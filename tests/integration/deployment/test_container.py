@@ -52,7 +52,7 @@ def test_the_steps_of_the_containerfile(tmp_path):
     run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", install, cwd=ROOT)
     (wheel,) = install.glob("*.whl")
     for_debian = ("--only-binary=:all:", "--python-version=3.11", "-d", root / "tmp" / "wheels")
-    run(sys.executable, "-m", "pip", "download", "-q", *for_debian, f"{wheel}[cli,gateway,auth,objects]")
+    run(sys.executable, "-m", "pip", "download", "-q", *for_debian, f"{wheel}[gateway,auth,objects]")
     # RUN
     path = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
     offline = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/tmp/wheels"}

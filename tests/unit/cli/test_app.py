@@ -128,9 +128,7 @@ def test_without_its_libraries_it_says_what_to_install(monkeypatch, capsys):
             with pytest.raises(SystemExit) as ended:
                 main()
         assert ended.value.code == 1
-        expected = (
-            f"Error: the command line needs {module}, which is not installed: pip install 'paxos-rsm[cli]'\n"
-        )
+        expected = f"Error: the command line needs {module}, which is not installed: install paxos-rsm with its dependencies\n"
         assert capsys.readouterr() == ("", expected)
 
 

@@ -31,22 +31,22 @@ def test_the_last_line_says_what_to_run(program):
 def test_the_remedy_depends_on_the_folder(tmp_path, monkeypatch):
     monkeypatch.setattr(missing_packages, "CLONE", str(tmp_path))
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
-    assert remedy("cli") == "pip install 'paxos-rsm[cli]'"
+    assert remedy("tls") == "pip install 'paxos-rsm[tls]'"
 
     # In a clone without an environment.
     for name in ("Makefile", "pyproject.toml"):
         (tmp_path / name).touch()
     activate = tmp_path / ".venv/bin/activate"
-    assert remedy("cli").endswith(f"Run: make -C {tmp_path} setup && . {activate}")
+    assert remedy("tls").endswith(f"Run: make -C {tmp_path} setup && . {activate}")
 
     # In a clone whose environment is not active.
     activate.parent.mkdir(parents=True)
     activate.touch()
-    assert remedy("cli").endswith(f"Run: . {activate}")
+    assert remedy("tls").endswith(f"Run: . {activate}")
 
     # In the active environment.
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
-    assert remedy("cli") == "pip install 'paxos-rsm[cli]'"
+    assert remedy("tls") == "pip install 'paxos-rsm[tls]'"
 
 
 @pytest.mark.slow

@@ -1,0 +1,61 @@
+"""Compares ways to return free memory to the system: ``python -m benchmarks.heap``. Needs glibc.
+
+Each round fills a new process with 1 GB of values and frees a random 90 % of them, as a compaction might.
+Pauses are measured in CPU time, so that other processes do not distort them.
+"""
+
+import asyncio
+import ctypes
+import random
+import time
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ProcessPoolExecutor
+from statistics import median
+
+from paxos_rsm.util.os.heap import return_free_memory
+from paxos_rsm.util.os.resources import memory_bytes
+
+VALUES = 200_000
+ROUNDS = 3
+
+Method = Callable[[], Coroutine[None, None, None]]
+
+
+async def do_nothing() -> None:
+    pass
+
+
+async def malloc_trim() -> None:
+    ctypes.CDLL(None).malloc_trim(0)
+
+
+async def longest_pause_ms(method: Method) -> float:
+    task, longest_s = asyncio.create_task(method()), 0.0
+    while not task.done():
+        began = time.thread_time()
+        await asyncio.sleep(0)
+        longest_s = max(longest_s, time.thread_time() - began)
+    await task
+    return longest_s * 1000
+
+
+def measure(method: Method) -> tuple[float, float]:
+    """Returns the resident megabytes after ``method``, and the longest pause of the event loop in milliseconds."""
+    rng = random.Random(0)
+    values = [b"x" * rng.randint(2000, 8000) for _ in range(VALUES)]
+    for index in rng.sample(range(VALUES), VALUES * 9 // 10):
+        values[index] = b""
+        bytes(4096)  # A server allocates between two steps of a compaction, which makes glibc sort its free blocks.
+    pause_ms = asyncio.run(longest_pause_ms(method))
+    return memory_bytes() / 1e6, pause_ms
+
+
+def main() -> None:
+    with ProcessPoolExecutor(1, max_tasks_per_child=1) as pool:
+        for method in (do_nothing, malloc_trim, return_free_memory):
+            sizes, pauses = zip(*pool.map(measure, [method] * ROUNDS), strict=True)
+            print(f"{method.__name__}: {median(sizes):.0f} MB, longest pause {median(pauses):.1f} ms")
+
+
+if __name__ == "__main__":
+    main()
