@@ -1,7 +1,8 @@
 """Start here to write a replicated state machine.
 
 Derive a class from :class:`SimpleMachine` and write four methods. It gets replication, exactly-once commands and
-linearizable reads. ``examples/counter.py`` is a whole machine in twenty lines.
+linearizable reads. ``examples/counter.py`` is a whole machine in twenty lines. :class:`SimpleVersionedMachine` adds
+rolling upgrades and the time of day.
 
 Every server applies the same commands in the same order. So ``apply`` must be deterministic: it must not use a clock,
 random numbers, the iteration order of sets, or anything else from outside the state. It *answers* bad input and leaves
@@ -12,7 +13,7 @@ optional interfaces (``optional.py``), for timers, waiting queries and more.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 
 from paxos_rsm.machines.optional import (
@@ -40,8 +41,8 @@ from paxos_rsm.machines.slices import cut
 class SimpleMachine(ABC):
     """A state machine whose whole state fits into one bytes value.
 
-    ``dump`` runs for every snapshot and digest, and blocks the server. For more than a few megabytes, use
-    :class:`StateMachine`.
+    The server calls every method on the thread of its event loop, one at a time. So ``dump`` and ``load`` block the
+    server, as ``apply`` does. If they take a large part of the election timeout, use :class:`StateMachine`.
     """
 
     @abstractmethod
@@ -54,7 +55,7 @@ class SimpleMachine(ABC):
 
     @abstractmethod
     def dump(self) -> bytes:
-        """Returns the whole state. Equal states must give equal bytes, so sort anything without an order."""
+        """Returns the whole state. Equal states must give equal bytes, unless you override :meth:`digest`."""
 
     @abstractmethod
     def load(self, state: bytes) -> None:
@@ -73,6 +74,57 @@ class SimpleMachine(ABC):
         return blake2b(self.dump(), digest_size=16).digest()
 
 
+class SimpleVersionedMachine(SimpleMachine):
+    """A :class:`SimpleMachine` that knows the time of day, and which version of its code all members run.
+
+    ::
+
+        class Ledger(SimpleVersionedMachine):
+            code_version = 2
+
+            def apply(self, command, at):
+                if command == b"close" and self.cluster_version >= 2:  # new in version 2
+                    self.closed_at_ms = self.time_ms
+                ...
+
+    Both values come from the log, so every server sees the same ones at the same command. They are part of your state:
+    ``dump`` must store :attr:`cluster_version` and :attr:`time_ms`, and ``load`` must set them. ``simulate`` checks
+    this. The class implements :class:`ClockStateMachine` for a machine without timers.
+    """
+
+    code_version: int = 1
+    """The version of this code. Raise it when you add or change a command."""
+    cluster_version: int = 0
+    """The highest ``code_version`` that all members have reached. 0 until all of them have been connected at once."""
+    time_ms: int = 0
+    """The time of the latest command, in milliseconds since 1970. It never decreases."""
+
+    @property
+    def versions(self) -> Mapping[int, int]:
+        return {VERSION: self.code_version}
+
+    def has_read_time(self) -> bool:
+        """Override this to return True if linearizable queries need a current :attr:`time_ms`.
+
+        Such a query then writes the time to the log if the logged time is more than 100 ms old.
+        """
+        return False
+
+    def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        """Updates :attr:`time_ms` and :attr:`cluster_version` from the log."""
+        for timer, value in timeouts:
+            if timer == CLOCK:
+                self.time_ms = max(self.time_ms, value)
+            elif timer == VERSION:
+                self.cluster_version = max(self.cluster_version, value)
+
+    def take_timers(self) -> Sequence[Timer | OneShot]:
+        return ()
+
+    def is_armed(self, timer: int) -> bool:
+        return False
+
+
 __all__ = [
     "CLOCK",
     "VERSION",
@@ -88,6 +140,7 @@ __all__ = [
     "OneShot",
     "Position",
     "SimpleMachine",
+    "SimpleVersionedMachine",
     "StateMachine",
     "TimedStateMachine",
     "Timeout",

@@ -40,7 +40,13 @@ class StateMachine(Protocol):
         """Replaces the state with one from :meth:`snapshot`, delivered in the same slices.
 
         It must read all of ``chunks``. If it raises an exception, the server stops.
+
+        Unless the machine is a ``SimpleMachine``, this method runs on a worker thread, so that the server keeps voting.
+        No other method runs meanwhile.
         """
 
     def digest(self) -> bytes:
-        """Returns a short hash of the state. Equal states have equal digests."""
+        """Returns a short hash of the state. Equal states have equal digests.
+
+        ``simulate`` and ``paxos-rsm status --digest`` compare it. Servers do not compare it on their own.
+        """

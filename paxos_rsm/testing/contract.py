@@ -22,13 +22,23 @@ from typing import Any, NamedTuple, TypeVar
 
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.lab.engine.faults import rng_for
-from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine, Timeout
+from paxos_rsm.machines.base import (
+    CLOCK,
+    VERSION,
+    BatchStateMachine,
+    Position,
+    SimpleVersionedMachine,
+    StateMachine,
+    Timeout,
+)
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
 POINTS_MAX = 16
 """Maximum number of commands after which queries are asked and snapshots taken."""
 SHOWN_MAX = 120
+NOTICE_MS = 1_700_000_000_123
+"""The time that a SimpleVersionedMachine gets without a cluster, in milliseconds since 1970."""
 
 T = TypeVar("T")
 
@@ -115,6 +125,18 @@ def expect_bytes(what: str, result: object, at: Position | None, request: object
         to = "" if request is None else f", to {short(request)}"
         detail = f"{what} gave {short(result)}, which is {type(result).__name__}{to}"
         raise Breach("a result is not bytes", detail, at)
+
+
+def with_notice(machine: StateMachine) -> StateMachine:
+    """Gives a new SimpleVersionedMachine a time and its own version, as a cluster would, and returns the machine.
+
+    Otherwise the checks without a cluster would never reach the newest commands.
+    """
+    if isinstance(machine, SimpleVersionedMachine):
+        machine.time_out(
+            [Timeout(CLOCK, NOTICE_MS), Timeout(VERSION, machine.versions[VERSION])], Position(0, 0)
+        )
+    return machine
 
 
 class Guarded:
@@ -277,15 +299,26 @@ class Contract:
     """Hashes of all snapshots. If these differ, the digests should too."""
 
     def __post_init__(self) -> None:
-        first = Guarded(self.make())
+        first = Guarded(with_notice(self.make()))
         self.has_effects = isinstance(first.machine, EffectStateMachine)
         self._shared = shared_values(first.machine)
         self.empty = first.digest()
         """Digest of a new machine."""
+        if isinstance(first.machine, SimpleVersionedMachine):
+            self._check_notice_is_stored(first)
         first.restore(first.view(None), None)
         if first.digest() != self.empty:
             detail = "after restoring the snapshot of a new machine, the digest differs"
             raise Breach("a restored machine is another", detail)
+
+    def _check_notice_is_stored(self, original: Guarded) -> None:
+        """Raises Breach if a snapshot loses the version or the time. A digest of the dump cannot show that."""
+        restored = self.make()
+        Guarded(restored).restore(original.view(None), None)
+        for name in ("cluster_version", "time_ms"):
+            if getattr(restored, name) != getattr(original.machine, name):
+                advice = "store cluster_version and time_ms in dump, and set both in load"
+                raise Breach("a restored machine is another", f"dump and load lose {name}", advice=advice)
 
     def check(self, case: Case, seed: int = 0) -> tuple[list[bytes], list[bytes]]:
         """Checks all clauses. Returns the result of each command and the digest after it. Raises Breach."""
@@ -375,7 +408,7 @@ class _Trial:
         self._first = Guarded(contract.make())
 
     def _new_machine(self) -> Guarded:
-        machine = Guarded(self._contract.make())
+        machine = Guarded(with_notice(self._contract.make()))
         if not self._contract.has_effects and machine.digest() != self._contract.empty:
             raise self._blame("the digest of a new machine is not that of the first new machine", None)
         return machine

@@ -26,7 +26,7 @@ from paxos_rsm.lab.engine.another_day import OFFSET_S, another_day
 from paxos_rsm.lab.engine.runner import cores
 from paxos_rsm.machines.base import Position
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.testing.contract import LoggedCommand, short
+from paxos_rsm.testing.contract import LoggedCommand, short, with_notice
 from paxos_rsm.util.interpreter import python
 
 ERROR_LINES = 12
@@ -289,7 +289,7 @@ def _work(job: dict[str, Any]) -> dict[str, Any]:
 
 def _answers(make: Callable[[], Any], commands: Sequence[LoggedCommand]) -> list[Answer]:
     """Applies the commands to a new machine, and returns the answers. An exception is the last answer."""
-    machine = make()
+    machine = with_notice(make())
     answers: list[Answer] = []
     for command in commands:
         try:

@@ -22,7 +22,7 @@ from paxos_rsm.machines.base import (
 )
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.server.bootstrap.machine_loading import is_replicated
-from paxos_rsm.testing.contract import Breach, Guarded, LoggedCommand, raised, short
+from paxos_rsm.testing.contract import Breach, Guarded, LoggedCommand, raised, short, with_notice
 
 QUERIES_KEPT = 32
 DRAWN = 200
@@ -92,7 +92,7 @@ class Subject:
 
     def draw(self, seed: int) -> None:
         """Runs drawn commands and queries on one machine, without a cluster. Stops at the first that fails."""
-        machine = self.machine()
+        machine = self._reporting(with_notice(self._make()))
         rnd = rng_for(seed, "drawn")
         counts: Counter[int] = Counter()
         slot, index = 1, 0
@@ -112,9 +112,11 @@ class Subject:
     # ---- called by the simulator -----------------------------------------------------------------------------
 
     def machine(self) -> StateMachine:
-        name, machine = self._booting_server(), self._make()
+        return self._reporting(self._make())
+
+    def _reporting(self, machine: StateMachine) -> StateMachine:
         reporting = _ReportingObject if isinstance(machine, EffectStateMachine) else _ReportingMachine
-        return reporting(self, name, machine)
+        return reporting(self, self._booting_server(), machine)
 
     def command(self, rnd: Random, client: int, number: int) -> bytes:
         return self._draw_request("command", "commands", rnd, client, number)

@@ -36,7 +36,7 @@ from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import Position, StateMachine
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, check_machine
-from paxos_rsm.testing.contract import Breach, Case, Contract, LoggedCommand, fewest, short
+from paxos_rsm.testing.contract import Breach, Case, Contract, LoggedCommand, fewest, short, with_notice
 from paxos_rsm.testing.hash_seeds import (
     HASH_SEEDS,
     Answer,
@@ -475,7 +475,7 @@ class _Examination:
 
     def _trace_alone(self, case: Case) -> list[str]:
         """Returns a trace of one machine that applies the commands, without a cluster."""
-        machine = self.make()
+        machine = with_notice(self.make())
         lines: list[str] = []
         for command in case.commands:
             try:
