@@ -8,6 +8,9 @@ from typing import Any
 
 from paxos_rsm.errors import InvalidArgument
 
+WAIT_S_MAX = 60
+"""Seconds after which servers answer a query that waits."""
+
 
 def checked_flag(name: str, value: object) -> bool:
     """Returns ``bool(value)``. Rejects strings, because ``"false"`` would be true."""
@@ -54,3 +57,15 @@ def checked_wait(timeout_s: float | None) -> float | None:
     if timeout_s is None or is_seconds(timeout_s):
         return timeout_s
     raise InvalidArgument(f"timeout_s={timeout_s!r} is not a time in seconds; for no limit give None")
+
+
+def checked_wait_ms(wait_s: float) -> int:
+    if is_seconds(wait_s) and 0 <= wait_s <= WAIT_S_MAX:
+        return math.ceil(wait_s * 1000)
+    raise InvalidArgument(f"wait_s={wait_s!r} is not a time of 0 to {WAIT_S_MAX} seconds")
+
+
+def checked_bytes(data: bytes) -> bytes:
+    if not isinstance(data, bytes):
+        raise InvalidArgument(f"a command or a query is bytes, not {type(data).__name__}")
+    return data

@@ -20,7 +20,9 @@ def _expire(future: "asyncio.Future[bytes]") -> None:
     fail(future, UnknownOutcome("there was no result in time; the command may still be executed"))
 
 
-class _EmbeddedQuery(PendingQuery):
+class EmbeddedQuery(PendingQuery):
+    """A query of the program that runs the server. The future ``answer`` gets its result or error."""
+
     def __init__(self, queries: Queries, request: bytes, serializable: bool, wait_s: float) -> None:
         super().__init__(queries, serializable, wait_s)
         self._request = request
@@ -100,7 +102,7 @@ class EmbeddedCalls:
             return answer
         if wait_s and self._queries.waiting.closed:
             raise Unavailable("this server is stopping; use another one")
-        pending = _EmbeddedQuery(self._queries, request, serializable, wait_s)
+        pending = EmbeddedQuery(self._queries, request, serializable, wait_s)
         pending.begin()
         try:
             async with asyncio.timeout(wait_s + TIMEOUT_S if wait_s else timeout_s or TIMEOUT_S):

@@ -89,6 +89,11 @@ class OwnSessions:
         self._idle = asyncio.Event()
         replica.watch_leader(self._leader_changed)
 
+    @property
+    def is_open(self) -> bool:
+        """Whether new commands are accepted, and a session is ready to send them."""
+        return not self._closed and any(session.number for session in self._sessions)
+
     def submit(self, command: bytes, caller: Caller | None = None) -> "asyncio.Future[Any]":
         """Submits ``command`` and returns a future for its result.
 

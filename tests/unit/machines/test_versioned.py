@@ -1,0 +1,85 @@
+"""SimpleVersionedMachine gets versions and the time from the log, and ``simulate`` checks that it stores them."""
+
+import asyncio
+import json
+import random
+
+import pytest
+
+from paxos_rsm.machines.base import CLOCK, VERSION, Position, SimpleVersionedMachine, Timeout
+from paxos_rsm.testing import SimulationFailed, simulate
+from tests.stage import simulated, staged, staged_cluster
+
+
+class Stamps(SimpleVersionedMachine):
+    stored = ("cluster_version", "time_ms")
+
+    def apply(self, command, at):
+        return b"%d" % self.cluster_version
+
+    def query(self, request):
+        return b"%d" % self.time_ms
+
+    def dump(self):
+        return json.dumps({name: getattr(self, name) for name in self.stored}).encode()
+
+    def load(self, state):
+        vars(self).update(json.loads(state))
+
+
+class NewStamps(Stamps):
+    code_version = 2
+
+    def has_read_time(self):
+        return True
+
+
+def empty_command(rnd):
+    return b""
+
+
+def test_neither_value_decreases_and_a_snapshot_is_only_the_dump():
+    machine = NewStamps()
+    for time_ms, version in ((5, 1), (9, 2), (7, 0)):
+        machine.time_out([Timeout(CLOCK, time_ms), Timeout(VERSION, version)], Position(1, 0))
+    assert b"".join(machine.snapshot()) == b'{"cluster_version": 2, "time_ms": 9}'
+
+
+@simulated
+@pytest.mark.slow
+@pytest.mark.parametrize(("last", "version"), [(Stamps, b"1"), (NewStamps, b"2")])
+async def test_a_version_counts_once_all_members_have_it(last, version):
+    machines = iter([NewStamps(), NewStamps(), last()])
+    async with staged_cluster(3, lambda: next(machines)) as cluster:
+        assert [await each.server.submit(b"") for each in cluster] == [version] * 3
+
+
+@simulated
+@pytest.mark.parametrize(("cls", "passed_s"), [(Stamps, 0), (NewStamps, 1)])
+async def test_a_query_sees_the_current_time_only_on_request(cls, passed_s):
+    async with staged(cls()) as stage:
+        await stage.server.submit(b"")
+        before_ms = stage.machine.time_ms
+        assert before_ms == pytest.approx(stage.loop.clock.day_ms(), abs=100)
+        await asyncio.sleep(1)
+        assert round((int(await stage.server.query(b"")) - before_ms) / 1000) == passed_s
+
+
+@pytest.mark.parametrize("forgotten", Stamps.stored)
+def test_simulate_finds_a_value_that_is_not_stored(forgotten):
+    class Forgetful(Stamps):
+        stored = frozenset(Stamps.stored) - {forgotten}
+
+    with pytest.raises(SimulationFailed, match=f"lose {forgotten}"):
+        simulate(Forgetful, empty_command, seeds=1, hash_seeds=())
+
+
+@pytest.mark.slow
+def test_simulate_checks_the_commands_of_the_newest_version():
+    class Unstable(NewStamps):
+        def apply(self, command, at):
+            return random.randbytes(8) if self.cluster_version >= 2 else b""
+
+    simulate(NewStamps, empty_command, seeds=2, events=300, hash_seeds=(1,))
+    with pytest.raises(SimulationFailed, match="not deterministic"):
+        simulate(Unstable, empty_command, seeds=1, events=1, hash_seeds=())
