@@ -391,8 +391,9 @@ class WatchHub:
 
     def _deliver_revisions(self, cohort: _Cohort, records: list[Record]) -> None:
         """Delivers whole revisions until the slice is full. Begins a large one if it is next."""
-        if not records:
-            cohort.cursor = self._machine.revision + 1
+        last_revision = records[-1][MOD] if records else self._machine.revision
+        if not cohort.is_head:  # most of the history concerns other watches
+            records = [record for record in records if cohort.index.groups(record[KEY])]
         deliveries, start, count = 0, 0, len(records)
         while start < count and deliveries < self.slice_deliveries:
             revision = records[start][MOD]
@@ -411,9 +412,11 @@ class WatchHub:
             if groups and end < count:
                 deliveries += sum(len(record[VALUE]) for record in records[start:end]) // DELIVERY_BYTES
             start = end
+        if start == count:
+            cohort.cursor = last_revision + 1
 
     def _begin_large(self, cohort: _Cohort, records: list[Record]) -> None:
-        # Nothing was written between the old cursor and this revision.
+        # The cohort has no events between the old cursor and this revision.
         cohort.cursor, cohort.large = records[0][MOD], self._deliver_large(cohort, records)
 
     def _deliver_large(self, cohort: _Cohort, records: list[Record]) -> Iterator[None]:

@@ -4,7 +4,7 @@ There are three kinds of ranges::
 
     one key        dictionary by key                                one look-up for a written key
     a prefix       dictionary by prefix, for each watched length    one look-up for each length
-    other ranges   list of ranges                                   two comparisons for each range
+    other ranges   interval tree                                    logarithmic in their number
 
 The whole key space is the empty prefix. Watches of equal ranges form a *group*, which costs one look-up.
 """
@@ -12,7 +12,8 @@ The whole key space is the empty prefix. Watches of equal ranges form a *group*,
 from collections.abc import Hashable, Iterator, Mapping
 from typing import Any, Generic, TypeAlias, TypeVar
 
-from paxos_rsm.util.key_ranges import ALL_FROM, prefix_of
+from paxos_rsm.etcd.watch import interval_tree
+from paxos_rsm.util.key_ranges import prefix_of
 
 W = TypeVar("W", bound=Hashable)
 
@@ -21,12 +22,14 @@ Group: TypeAlias = dict[W, None]
 
 
 class WatchIndex(Generic[W]):
-    __slots__ = ("_exact", "_prefixes", "_ranges", "_size")
+    __slots__ = ("_exact", "_prefixes", "_ranges", "_size", "_tree")
 
     def __init__(self) -> None:
         self._exact: dict[bytes, Group[W]] = {}
         self._prefixes: dict[int, dict[bytes, Group[W]]] = {}
         self._ranges: dict[tuple[bytes, bytes], Group[W]] = {}
+        self._tree: interval_tree.Tree[Group[W]] = None
+        """The groups of ``_ranges`` again, for searches by key."""
         self._size = 0
 
     def __len__(self) -> int:
@@ -51,7 +54,10 @@ class WatchIndex(Generic[W]):
     def add(self, watch: W, key: bytes, range_end: bytes) -> None:
         """Adds a watch, which must not be in the index."""
         groups, group_key = self._locate(key, range_end)
-        groups.setdefault(group_key, {})[watch] = None
+        group = groups.setdefault(group_key, {})
+        if not group and groups is self._ranges:
+            self._tree = interval_tree.insert(self._tree, interval_tree.Interval(key, range_end, group))
+        group[watch] = None
         self._size += 1
 
     def discard(self, watch: W, key: bytes, range_end: bytes) -> None:
@@ -61,6 +67,8 @@ class WatchIndex(Generic[W]):
         del group[watch]
         if not group:
             del groups[group_key]
+            if groups is self._ranges:
+                self._tree = interval_tree.remove(self._tree, (key, range_end))
             self._prefixes = {length: each for length, each in self._prefixes.items() if each}
         self._size -= 1
 
@@ -72,7 +80,6 @@ class WatchIndex(Generic[W]):
             group = by_prefix.get(key[:length])
             if group is not None:
                 groups.append(group)
-        for (start, end), group in self._ranges.items():
-            if start <= key and (key < end or end == ALL_FROM):
-                groups.append(group)
+        if self._tree is not None:
+            interval_tree.collect(self._tree, key, groups)
         return groups

@@ -58,3 +58,25 @@ def test_discarding_an_unknown_watch_raises_key_error():
     for range_end in (b"", b"b", b"c"):
         with pytest.raises(KeyError):
             index.discard(1, b"a", range_end)
+
+
+@pytest.mark.parametrize("end", [b"k%04d-z", b"m%04d", b"\0"], ids=["disjoint", "overlapping", "open"])
+def test_a_key_is_compared_with_few_of_many_ranges(end):
+    class Key(bytes):
+        comparisons = 0
+
+        def __lt__(self, other):
+            Key.comparisons += 1
+            return bytes(self) < other
+
+    index = WatchIndex()
+    ranges = {number: (b"k%04d" % number, end.replace(b"%04d", b"%04d" % number)) for number in range(2_000)}
+    for number, bounds in ranges.items():
+        index.add(number, *bounds)
+    for number in Random(1).sample(range(2_000), 500):
+        index.discard(number, *ranges.pop(number))
+    for key in (b"a", b"k0003", b"k1000-a", b"k1999", b"m1995", b"z"):
+        Key.comparisons = 0
+        expected = [number for number, bounds in ranges.items() if holds(key, *bounds)]
+        assert found(index, Key(key)) == expected
+        assert 0 < Key.comparisons < 300 + 4 * len(expected)
