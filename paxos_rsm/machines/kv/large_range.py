@@ -9,7 +9,7 @@ from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple, TypeAlias, TypeGuard, Union
 
-from paxos_rsm.machines.kv.selection import filtered, first_keys, is_in_order, sort_key_of
+from paxos_rsm.machines.kv.selection import filtered, first_keys, is_filtered, sort_key_of
 from paxos_rsm.machines.kv.types import (
     DeleteRangeResult,
     KeyVersion,
@@ -19,6 +19,7 @@ from paxos_rsm.machines.kv.types import (
     OperationResult,
     Range,
     SortOrder,
+    SortTarget,
 )
 from paxos_rsm.util.structs import mutable
 
@@ -42,7 +43,7 @@ class LargeRange:
     """The store's revision when the range was requested."""
     count: int
     batches: Iterator[list[KeyVersion]]
-    """All key-values of the range, in key order."""
+    """All key-values of the range, in key order. They are reversed if the command sorts by descending key."""
     view: AbstractContextManager[object]
     """Closed at the end of the iteration, also after an error."""
     more: bool = False
@@ -50,19 +51,19 @@ class LargeRange:
 
     def __iter__(self) -> Iterator[list[KeyVersion]]:
         with self.view:
-            for kvs in self._limited() if is_in_order(self.command) else self._sorted():
+            for kvs in self._limited() if self.command.sort_target == SortTarget.KEY else self._sorted():
                 yield [kv._replace(value=b"") for kv in kvs] if self.command.keys_only else kvs
 
     def _limited(self) -> Iterator[list[KeyVersion]]:
-        """Yields the batches in key order, up to the limit."""
-        limit = self.command.limit
-        self.more = 0 < limit < self.count
-        left = limit if limit > 0 else self.count
+        """Yields the filtered batches up to the limit. Reads on only until it knows whether there are more."""
+        command, unread = self.command, self.count
+        left = command.limit if command.limit > 0 else unread
         for batch in self.batches:
-            del batch[left:]
-            left -= len(batch)
-            yield batch
-            if not left:
+            kvs = filtered(command, batch)
+            yield kvs[:left]
+            left, unread = left - len(kvs), unread - len(batch)
+            self.more = left < 0 or (left == 0 and unread > 0 and not is_filtered(command))
+            if self.more or not unread:
                 return
 
     def _sorted(self) -> Iterator[list[KeyVersion]]:
@@ -74,8 +75,10 @@ class LargeRange:
             del batch[left:]
             left -= len(batch)
             run = sorted(filtered(command, batch), key=order, reverse=is_descending)
-            runs.append(run)
             passed += len(run)
+            if runs and 0 < command.limit <= LARGE_KEYS:  # keeps only those that can still be in the answer
+                run = sorted(runs.pop() + run, key=order, reverse=is_descending)[: command.limit]
+            runs.append(run)
             yield []
             if not left:
                 break

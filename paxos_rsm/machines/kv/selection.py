@@ -33,9 +33,14 @@ def is_filtered(command: Range) -> bool:
     return command[_FILTERS] != _UNFILTERED
 
 
-def is_reversed(command: Range) -> bool:
-    """Whether the range needs no filter, and its answer has the found records in reversed key order."""
-    return command.sort_target == _BY_KEY and command.sort_order == _DESCEND and not is_filtered(command)
+def is_backward(command: Range) -> bool:
+    """Whether the answer is in reversed key order."""
+    return command.sort_target == _BY_KEY and command.sort_order == _DESCEND
+
+
+def is_page(command: Range) -> bool:
+    """Whether the answer consists of the first or the last keys of the range, up to a limit."""
+    return command.limit > 0 and command.sort_target == _BY_KEY and not is_filtered(command)
 
 
 def selected(command: Range, revision: int, found: list[Record]) -> KvRangeResult:

@@ -6,6 +6,7 @@ written since are visited, too.
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
+from heapq import merge
 from itertools import islice
 
 from sortedcontainers import SortedList
@@ -60,6 +61,17 @@ class StoreView:
         while start is not None:
             records, start = self.batch(start, end, revision)
             yield records
+
+    def reversed_range(self, key: bytes, end: bytes | None, revision: int) -> Iterator[list[Record]]:
+        """Like :meth:`range`, from the last key to the first."""
+        while True:
+            self._require_open()
+            lists = [each.irange(key, end, (True, False), reverse=True) for each in self._key_lists()]
+            keys = list(islice(merge(*lists, reverse=True), BATCH_RECORDS))
+            if not keys:
+                return
+            end = keys[-1]
+            yield [record for each in keys if (record := self._version_at(each, revision))]
 
     def batch(self, start: bytes, end: bytes | None, revision: int) -> tuple[list[Record], bytes | None]:
         """Returns the first batch of :meth:`range`, and the key at which the next one begins; None at the end."""

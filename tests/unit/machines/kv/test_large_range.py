@@ -50,7 +50,7 @@ RANGES = {
     ),
     "the first keys, by value": Range(b"\0", ALL_FROM, limit=2_500, sort_target=SortTarget.VALUE),
     "some revisions": Range(b"\0", ALL_FROM, min_mod_revision=KEYS, max_create_revision=KEYS),
-    "a limit on some revisions": Range(b"\0", ALL_FROM, limit=9, min_mod_revision=KEYS - 5),
+    "a limit on some revisions": Range(b"\0", ALL_FROM, limit=900, min_mod_revision=KEYS - 5),
 }
 
 
