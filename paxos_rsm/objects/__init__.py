@@ -16,6 +16,15 @@
 Read ``replicated`` first: it has the public names. ``methods`` and ``definition`` read a class, and ``remote`` calls an
 object. ``codec`` encodes values, ``state`` stores the attributes, and ``machine`` runs a class on a server. ``replay``
 serves the logs, clients and servers of earlier releases.
+
+These terms are used throughout the package:
+
+- An *effect* is the changes and the answer of one command. The leader computes it, and all servers apply it.
+- A *form* is the types and constants of a class. The log decides which form all servers use.
+- A *record* is a value with named fields, such as a dataclass or a pydantic model.
+- A *type node* converts the values of one declared type to *content*, the plain data that MessagePack encodes.
+- A *shape* stores the values of one declared type in an object's state.
+- The *journal* records how to undo the running command.
 """
 
 try:

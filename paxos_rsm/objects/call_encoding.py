@@ -90,6 +90,11 @@ class CurrentMethod(Method):
     def _run_call(
         self, replicated: Any, data: bytes, waits: bool = False
     ) -> bytes:  # faster than keyword-only
+        """Decodes the arguments in ``data``, calls the method on ``replicated``, and returns the encoded answer.
+
+        Invalid arguments give a refusal, and the method's own exceptions propagate. With ``waits``, a false result
+        gives an empty answer, so that the query keeps waiting.
+        """
         if data[:1] != MARK:
             try:
                 old = self.old
@@ -124,6 +129,7 @@ class CurrentMethod(Method):
         return b"" if waits and not result else RETURNED + self._encoded_result(result)
 
     def _encoded_result(self, result: Any) -> bytes:
+        """Encodes the method's result. For one that does not have the declared type, see :meth:`_unreadable`."""
         try:
             data = PACK(self.result_node.dump(result, FOR_CALL))
         except WrongValue as error:
@@ -137,9 +143,10 @@ class CurrentMethod(Method):
         return data
 
     def _unreadable(self, result: Any) -> bytes:
-        """Encodes a result of another type, so that the command takes effect and its caller gets UnreadableResult.
+        """Encodes a result that does not have the declared type, without checking it against that type.
 
-        Empty if it cannot be encoded, or if the caller would mistake it for a value of the declared type.
+        The command then takes effect, and its caller gets UnreadableResult. Returns empty bytes if the result cannot be
+        encoded, or if the caller would mistake it for a value of the declared type.
         """
         data = b""
         try:
@@ -150,7 +157,7 @@ class CurrentMethod(Method):
 
 
 def _wrappers_of(function: Any) -> Iterator[Signature]:
-    """Yields the signatures that the decorators of a method have themselves, outermost first."""
+    """Yields the signature of each decorator's wrapper around ``function``, outermost first."""
     while hasattr(function, "__wrapped__"):
         if isinstance(function, FunctionType):
             yield signature(function, follow_wrapped=False)

@@ -33,7 +33,11 @@ log = logging.getLogger(__name__)
 
 
 class Definition:
-    """The state, methods, events and packing that a replicated class declares. Clients and servers share it."""
+    """The state, methods, events and packing that a replicated class declares. Clients and servers share it.
+
+    Reading annotations is slow, so :func:`definition_of` does it once for each class. The result describes only this
+    process's class. On a server, the subclass ``ObjectRules`` restricts it to what all servers have agreed on.
+    """
 
     def __init__(self, cls: Any) -> None:
         self.cls = cls
@@ -101,11 +105,17 @@ class Definition:
             lend_attributes(self.cls)
 
     def for_all_servers(self, method: Method) -> Method:
-        """Returns a method with an encoding that all servers know."""
+        """Returns ``method`` with a call encoding that all servers know.
+
+        Only the rules for old logs need to change it.
+        """
         return method
 
     def timer_method(self, function: Any) -> Method:
-        """Returns the command for a bound method. Raises KeyError if it is none."""
+        """Returns the Method for the function that a timer should call.
+
+        Raises KeyError if the class has no such Method.
+        """
         return self.method_of(function) or self.methods[function.__name__]
 
     def timer_call(self, method: Method, arguments: CallArguments, _journal: Journal) -> bytes:
@@ -141,7 +151,7 @@ class Definition:
         return None
 
     def object_to(self, *problems: str) -> None:
-        """Records and logs objections: problems that earlier releases accepted. Each says what to write instead.
+        """Records and logs *objections*: mistakes in the class that earlier releases accepted.
 
         A server refuses a class with objections, unless its cluster already uses it (``MachineCode.refuse_new``).
         """

@@ -20,7 +20,11 @@ NOT_SENT = frozenset(["__suppress_context__", SAFE_MESSAGE, "obj"])
 def details_of(
     error: BaseException, filtered: Callable[[Any], Any], texts: tuple[type, ...]
 ) -> tuple[str, Any, dict[str, Any]]:
-    """Returns the class name, arguments and encodable fields of an exception. ``filtered`` removes new fields."""
+    """Returns the class name, arguments and encodable fields of an exception, from which the caller rebuilds it.
+
+    ``filtered`` removes record fields that some servers lack. ``texts`` lists the classes that are sent as text. The
+    name is empty if the class cannot be instantiated without its constructor.
+    """
     values = dict(vars(error))
     for cls in type(error).__mro__:
         for name, member in vars(cls).items():

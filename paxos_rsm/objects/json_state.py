@@ -39,7 +39,7 @@ class DumpedTimer:
     after_s: Seconds | None = None
     at: Annotated[datetime, Meta(tz=True)] | None = None
     lease: int | None = None
-    """The number of the last renewal. None: the timer is no lease."""
+    """For a lease, the number of its last renewal. None for a plain timer."""
 
 
 @dataclass(frozen=True)
@@ -128,13 +128,17 @@ def stored(definition: Definition, values: Mapping[str, Any], journal: Journal) 
 
 @cache
 def _initial(cls: type) -> Any:
-    """Returns a new object, whose collections have the declared variants. None: the class needs arguments."""
+    """Returns a cached new instance of ``cls``, or None if the constructor fails.
+
+    Its collections supply the class, ``maxlen`` and default factory where a dump does not state them.
+    """
     with suppress(Exception):
         return cls()
     return None
 
 
 def _declared(definition: Definition) -> list[str]:
+    """Returns the names of the stored attributes, without the internal ones for timers and leases."""
     return [name for name in definition.shapes if name not in BOOKKEEPING]
 
 

@@ -23,7 +23,7 @@ else:
     V = TypeVar("V")
 
 RENEW, END = "renew lease", "end lease"
-"""Names of the commands that every class with leases has. They are no identifiers, so no method has them."""
+"""Names of the commands that every class with leases has. They contain a space, so no method can have them."""
 IN_USE = "is in use; choose another name, or wait until it is free"
 """The end of a refusal after which the client requests the lease again, because the name's holder may have died."""
 RETRY_S = 0.5
@@ -90,7 +90,11 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         """Why no END may be sent any more. Empty unless the cluster was replaced."""
 
     async def grant(self) -> Self:
-        """Calls the command, and starts to keep the lease alive. Called by ``async with``."""
+        """Calls the command, and starts to keep the lease alive. Called by ``async with``.
+
+        Returns this lease, with its ``id`` and ``value`` set. Raises the errors of :meth:`AsyncObject.call`, and
+        InvalidArgument if this lease was granted before.
+        """
         deadline = steady_s() + self._timeout_s
         while True:
             try:
@@ -101,7 +105,10 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
             await asyncio.sleep(RETRY_S)
 
     async def _grant(self) -> Self:
-        """Makes one attempt. If the caller is cancelled meanwhile, a lease that is still granted is ended at once."""
+        """Calls the granting command once.
+
+        If the caller is cancelled and the command still succeeds, ends the lease.
+        """
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
         self._requested = True
@@ -143,7 +150,11 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         return self._ending
 
     def _cluster_replaced(self, why: str) -> None:
-        """Loses the lease and cancels a queued END, because a restored object may give the id to another holder."""
+        """Marks the lease as lost because the cluster was restored from a backup.
+
+        The restored object may give the same ID to another holder. So this also cancels a queued command that would end
+        the lease, and prevents later ones.
+        """
         if self.id:
             self._lose(why)
             self._over, self._why_void = True, why

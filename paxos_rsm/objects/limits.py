@@ -20,7 +20,10 @@ def is_field(value: Any) -> bool:
 
 
 def limit_of(parameter: Parameter, title: str) -> Callable[[Any], Any] | None:
-    """Returns a function that validates an argument or raises ValueError. None: the parameter is not constrained."""
+    """Returns a validator for the parameter's constraints, or None if there are none that pydantic can check.
+
+    The validator returns the validated argument, or raises ValueError. ``title`` names the method in warnings.
+    """
     annotation, default = parameter.annotation, parameter.default
     if is_field(default):
         annotation = ANNOTATED[annotation, *default.metadata] if default.metadata else annotation

@@ -93,9 +93,10 @@ class Packing:
     def leave_out(
         self, replicated: Any, shapes: Mapping[str, Shape], names: Iterable[str] | None = None
     ) -> dict[str, bytes]:
-        """Returns the hashes of computed attributes. Raises PackingFailed if they could not be restored.
+        """Checks that the computed attributes can be omitted from a snapshot, and returns the hash of each.
 
-        ``names`` lists the attributes that all servers can compute. The default is all that this class can compute.
+        Raises PackingFailed if recomputing an attribute does not give its current value. ``names`` lists the attributes
+        that all servers can compute. The default is all that this class can compute.
         """
         state = vars(replicated)
         journal: Journal = state["_journal"]
@@ -115,7 +116,11 @@ class Packing:
         return hashes
 
     def compute(self, name: str, shape: Shape, others: Any, expected: bytes) -> list[bytes]:
-        """Recomputes an omitted attribute from ``others``, and returns its parts in the default format."""
+        """Recomputes the omitted attribute ``name``, and returns its snapshot parts in the default format.
+
+        ``others`` is an object that has the remaining attributes. Raises PackingFailed unless the result has the hash
+        ``expected``.
+        """
         if name not in self.computed:
             raise self._missing(f"function that computes {name}")
         journal, scratch = vars(others)["_journal"], Journal()
@@ -133,7 +138,10 @@ class Packing:
         return PackingFailed(f"{self.title} has no {what}, which the snapshot needs; declare it again")
 
     def _run(self, function: Callable[[Any], Any], argument: Any, then: Callable[[Any], Any]) -> Any:
-        """Returns ``then(function(argument))`` for a function of the author. Turns exceptions into PackingFailed."""
+        """Returns ``then(function(argument))``, where ``function`` is user code.
+
+        Turns exceptions into PackingFailed.
+        """
         try:
             return retry_on_overflow(without_filling, lambda: then(function(argument)))
         except MemoryError:

@@ -57,6 +57,7 @@ class MethodParameters:
         self._bind = lru_cache(BINDINGS_MAX)(self._receivers)
 
     def _add(self, parameter: Parameter, node: TypeNode, title: str) -> None:
+        """Registers a parameter: how it can be passed, whether it is required, and its default."""
         name, kind, default = parameter.name, parameter.kind, parameter.default
         if kind is Parameter.VAR_KEYWORD and isinstance(node, TypedDictNode):  # `Unpack[...]`
             self._keywords |= {key: _Receiver(key, each) for key, each in node.parts.items()}
@@ -100,7 +101,10 @@ class MethodParameters:
         return receivers
 
     def with_keywords(self, arguments: Sequence[Any], named: dict[str, Any]) -> CallArguments:
-        """Names the positional arguments that a caller gives for keyword-only parameters. Programs rely on that."""
+        """Turns surplus positional arguments into the keyword-only arguments that are declared at those positions.
+
+        Python would refuse such a call, but existing programs rely on it. Returns any other call unchanged.
+        """
         count = len(self._positional)
         if not count < len(arguments) <= len(self._declared) or self._variadic:
             return arguments, named
@@ -144,6 +148,7 @@ class MethodParameters:
         return arguments, named
 
     def _add_defaults(self, arguments: list[Any], named: dict[str, Any]) -> None:
+        """Adds, in place, the defaults that must be created for each call: mutable values and pydantic's ``Field``."""
         for each in self._declared[min(len(arguments), len(self._positional)) :]:
             factory = self._factories.get(each.name)
             if each.kind is each.POSITIONAL_ONLY:
@@ -152,7 +157,7 @@ class MethodParameters:
                 named[each.name] = factory()
 
     def by_name(self, arguments: Sequence[Any], named: dict[str, Any]) -> dict[str, Any]:
-        """Returns the value of each parameter that a valid call gives."""
+        """Maps parameter names to the arguments of a valid call. Omitted parameters are left out."""
         values: dict[str, Any] = {}
         rest = dict(named)
         for at, each in enumerate(self._declared):
@@ -167,7 +172,11 @@ class MethodParameters:
         return values
 
     def for_wrappers(self, wrappers: Sequence[Signature], given: CallArguments) -> CallArguments:
-        """Returns the arguments and defaults by position, if a decorator's wrapper can take them only that way."""
+        """Returns the ``given`` arguments in a form that the method's decorators accept.
+
+        A wrapper such as ``wrapper(self, *args)`` takes no keywords. The arguments and defaults are then passed by
+        position, if that wrapper accepts them that way. Otherwise they are unchanged.
+        """
         if not (refusing := [each for each in wrappers if not _takes(each, *given)]):
             return given
         positional = self._declared[: len(self._positional)]
@@ -192,6 +201,7 @@ class MethodParameters:
 
 
 def _takes(wrapper: Signature, arguments: Sequence[Any], named: dict[str, Any]) -> bool:
+    """Whether a method with the signature ``wrapper`` accepts these arguments after ``self``."""
     try:
         wrapper.bind(None, *arguments, **named)
     except TypeError:

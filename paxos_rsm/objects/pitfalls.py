@@ -90,7 +90,10 @@ def unsupported_declarations(
 
 
 def _lossy_models_in(root: TypeNode) -> Iterator[str]:
-    """The messages name only the model, so that one that is used in several places is reported once."""
+    """Yields a message for each pydantic model in a type whose extra or private attributes would be lost.
+
+    A message names only the model, so that a model used in several places is reported once.
+    """
     return (each for node, _ in root.walk() for each in unsupported_in(node.cls))
 
 

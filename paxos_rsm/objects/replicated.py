@@ -52,7 +52,7 @@ Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
 
 
 class NotInFolder(TypeError):
-    """A command cannot delete the only object that there is."""
+    """``delete_object`` was called on an object that is not in a folder."""
 
 
 class NotOnAllServers(AttributeError, InvalidArgument):
@@ -290,16 +290,16 @@ class Replicated:
         return True
 
     def _has_edition(self, edition: Edition) -> bool:
-        """Whether the log has begun a version of the rules. Lets a released recipe change its behaviour.
+        """Whether all servers have switched to this edition of the rules, or a later one.
 
-        ::
+        A released recipe uses this to change its behaviour, while old logs still replay as before::
 
             if self._has_edition(Edition.PLAIN_PYTHON):
                 return self._claim(job)
             ...                                         # as released
 
-        The call must be the whole condition. Old logs contain a hash of the released code, and replay leaves out
-        such a branch when it computes that hash.
+        The call must be the whole condition. Old logs contain a hash of the released code, and replay leaves out such a
+        branch when it computes that hash.
         """
         return self._own_journal().edition >= edition
 

@@ -1,4 +1,4 @@
-"""Declares what a class will lose."""
+"""Declares the attributes, fields and commands that are being removed from a class."""
 
 
 class Retired:

@@ -85,7 +85,7 @@ def untagged(content: Any, near: Iterable[type]) -> Any:
 
 
 def named(name: str, near: Iterable[type]) -> Iterator[Any]:
-    """Yields the object with a qualified name from the module of each class in ``near``, where it exists."""
+    """Looks up the qualified ``name`` in the module of each class in ``near``, and yields what it finds."""
     for each in near:
         with suppress(AttributeError):
             yield reduce(getattr, name.split("."), sys.modules.get(each.__module__))

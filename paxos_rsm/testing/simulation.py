@@ -79,12 +79,13 @@ class CommandWorkload(Protocol):
 
     Optional methods and attributes:
 
-    ``query(rnd) -> bytes`` Generates a query. Without it, clients send ``b""``, which the machine may refuse.
-    ``answered(command, result)`` Called once for every command, in the order of the log. Any exception fails the seed.
-    ``queried(request, result)`` The same for queries that were answered from the newest state. ``model`` and
-    ``operation(request, result, is_query)`` A model of ``paxos_rsm.checker``, and a method that describes a request for
-    it: ``(op, key, input, output)``, or None to leave the request out. ``result`` is None if the client never learned
-    it. The checker then verifies that the history of the clients is linearizable.
+    - ``query(rnd) -> bytes`` generates a query. Without it, clients send ``b""``, which the machine may refuse.
+    - ``answered(command, result)`` is called once for every command, in the order of the log. Any exception fails the
+      seed.
+    - ``queried(request, result)`` does the same for queries that were answered from the newest state.
+    - ``model`` is a model of ``paxos_rsm.checker``, which then verifies that the clients' history is linearizable.
+    - ``operation(request, result, is_query)`` describes a request for that model as ``(op, key, input, output)``, or
+      returns None to leave it out. ``result`` is None if the client never learned it.
 
     Each seed has a separate workload: a class is instantiated, an object is copied.
     """
@@ -146,19 +147,25 @@ def simulate(
     hash_seeds: Sequence[int] = (0, 1, 2),
     trace: str | os.PathLike[str] | None = None,
 ) -> SimulationReport:
-    """Looks for errors in a state machine.
+    """Looks for bugs in a state machine or a replicated class, by running it in simulated clusters under faults.
+
+    ::
+
+        simulate(Inventory)  # a replicated class needs no workload
+        simulate(Counter, lambda rnd: b"%d" % rnd.randrange(10), seeds=200)
 
     :param machine: a class or function that makes a new machine.
     :param workload: a function ``(Random) -> bytes``, a :class:`CommandWorkload`, or a class of them. With None, the
-    simulation calls all methods of a replicated object.
+        simulation calls all methods of a replicated object.
     :param seeds: the seeds to simulate. A number n means 0 to n-1.
     :param events: length of each simulation, counted in message deliveries, completed disk writes and client calls.
     :param changes: overrides for values that the seed would choose, as in ``paxos-rsm sim --set``: ``{"servers": 5}``.
-    :param hash_seeds: values of PYTHONHASHSEED to compare. Machine and workload must then be importable.
-    Replicated objects ignore it.
+    :param hash_seeds: values of PYTHONHASHSEED to compare. Machine and workload must then be importable. Replicated
+        objects ignore it.
     :param trace: file for the complete trace of a failed seed.
-    :raises SimulationFailed: if the machine or the workload is wrong.
-    :raises ConfigError: if the arguments are invalid.
+    :returns: the numbers of simulated commands and faults, if all seeds pass.
+    :raises SimulationFailed: the machine or the workload has a bug.
+    :raises ConfigError: an argument is invalid.
     """
     __tracebackhide__ = True  # pytest: show the caller's line, because the error is in the machine
     try:

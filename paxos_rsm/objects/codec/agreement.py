@@ -13,7 +13,10 @@ from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 
 
 def forms_of(root: TypeNode) -> list[NodeForm]:
-    """Returns a type as the log has it. The order of fields and of a union's members does not matter."""
+    """Flattens a type tree into the list that the log stores, with the root first.
+
+    Parts are sorted by label, so the declared order of fields or union members does not affect the result.
+    """
     queue, positions, forms = [root], {root: 0}, []
     for node in queue:
         parts = {} if isinstance(node, AnyNode) else dict(sorted(node.parts.items()))
@@ -26,7 +29,11 @@ def forms_of(root: TypeNode) -> list[NodeForm]:
 
 
 class Agreement:
-    """Narrows declared nodes to one logged type."""
+    """Restricts this server's declared type to the type in the log, so that all servers can read what it stores.
+
+    It works on copies, and never changes the declared nodes. Each pair of declared and logged node is copied once,
+    which also ends the recursion for a type that contains itself.
+    """
 
     def __init__(self, forms: list[NodeForm]) -> None:
         self.forms = forms
@@ -35,7 +42,10 @@ class Agreement:
         self._copies: dict[tuple[TypeNode, int], TypeNode] = {}
 
     def narrowed(self, node: TypeNode, position: int = 0) -> TypeNode:
-        """Returns a copy of a node for the logged node at a position. Raises OtherType."""
+        """Returns a copy of ``node`` that reads and writes the logged type ``forms[position]``.
+
+        Raises OtherType if the declared type cannot represent all values of the logged one.
+        """
         if (node, position) in self._copies:
             return self._copies[node, position]
         form, result = self.forms[position], _without_caches(node)

@@ -102,7 +102,11 @@ def field_types(annotation: Any, names: Iterable[str]) -> dict[str, Any]:
 
 
 def plain_fields(annotation: Any) -> dict[str, Any]:
-    """Returns the annotated attributes of a plain class. Empty if the class has state that Python hides."""
+    """Returns the types of the annotated attributes of an ordinary class, by name.
+
+    The result is empty if attributes alone cannot rebuild an instance: the class is abstract, is a protocol, defines
+    ``__new__``, or derives from a class of the standard library.
+    """
     cls = typing.get_origin(annotation) or annotation
     bases = [
         each for each in reversed(cls.__mro__) if each not in (object, typing.Generic, typing.Protocol, ABC)

@@ -26,12 +26,12 @@ ELEMENT_CLASSES: Mapping[Any, tuple[type, ...]] = {
     **dict.fromkeys([abc.Set, abc.MutableSet], (set, frozenset)),
     **dict.fromkeys([abc.Collection, abc.Iterable], (list, tuple, set, frozenset, deque)),
 }
-"""The classes that keep their identity under each declared class. Other collections become the first one."""
+"""For each declared class, the classes that survive encoding. Any other collection is converted to the first one."""
 DICT_CLASSES: Mapping[str, Any] = {cls.__name__: cls for cls in (defaultdict, Counter, OrderedDict, dict)}
 FACTORIES_MAX = 8
 """Maximum levels of defaultdicts in the default of a defaultdict."""
 ANY_ELEMENT = "[...]"
-"""A step in the path of an error. A key may be user data."""
+"""Stands for an element in the path of an error. The real key is not shown, because it may be user data."""
 
 
 def _dump_all(node: TypeNode, values: Iterable[Any], writing: Writing) -> list[Any]:
@@ -49,7 +49,11 @@ def _load_all(node: TypeNode, contents: Iterable[Any]) -> list[Any]:
 
 
 def _check_distinct(node: TypeNode, keys: Iterable[Any], contents: list[Any], writing: Writing) -> None:
-    """Raises WrongValue if storing converts two keys into one. A plain dict or set cannot convert a key to find it."""
+    """Raises WrongValue if two different ``keys`` would be equal once they are converted to the declared type.
+
+    For example, a UUID and its text would silently become one entry. ``contents`` holds the dumped keys. The check
+    applies only to values that a command stores.
+    """
     may_merge = writing.keeps_meaning and not writing.is_call and contents != list(keys)
     if may_merge and len(set(node.load_all(UNPACK(PACK(contents))))) < len(contents):
         raise WrongValue(f"two keys would become one; convert each key to `{node.text()}` before you use it")
@@ -94,6 +98,7 @@ class ElementsNode(TypeNode):
         return self._load_tagged(content)
 
     def _made(self, name: str | None, maxlen: int | None, items: list[Any]) -> Any:
+        """Builds a collection of the class called ``name``, or of the default class if the type does not allow that."""
         cls = next((each for each in self.classes if each.__name__ == name), self.classes[0])
         if cls is deque and maxlen is not None and maxlen < len(items):
             raise WrongValue(f"there are more elements than the maxlen of {maxlen}")
@@ -201,7 +206,11 @@ class DictNode(TypeNode):
         return entries if is_implied else [kind, defaults, entries]
 
     def _defaults(self, factory: Any, writing: Writing) -> list[Any]:
-        """Returns the content of a factory's constant result. A call leaves out a factory that has none."""
+        """Returns the dumped default of a defaultdict as a one-element list, or an empty list if there is none.
+
+        A factory cannot be encoded, so its result stands for it. That works only if two calls give the same result. Any
+        other factory is dropped from arguments and results, and raises WrongValue in the state.
+        """
         if factory is None or (writing.is_call and not isinstance(factory, type | partial | FunctionType)):
             return []
         inner = replace(writing, seen=None, factories=writing.factories + 1)
@@ -270,7 +279,11 @@ class DictNode(TypeNode):
         return result
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
-        """The class and the default come from the dump, or else from the initial value, or else from the type."""
+        """Builds a dict from a JSON object.
+
+        JSON shows neither the dict's class nor its default factory. They come from the dump's hidden properties, or
+        else from the attribute's initial value, or else from the declared type.
+        """
         key, item = self.parts.values()
         if type(content) is list and place.dump is None:  # pairs
             return dict(ElementsNode(list, TupleNode([key, item])).from_json(content, place))
@@ -299,6 +312,7 @@ class DictNode(TypeNode):
 
 
 def _kind_of(value: Any) -> str:
+    """Returns the name of the value's class among DICT_CLASSES, or "dict" for any other value."""
     return next((name for name, each in DICT_CLASSES.items() if isinstance(value, each)), "dict")
 
 
@@ -328,4 +342,5 @@ def _key_in(node: TypeNode, text: str, place: JsonPlace) -> Any:
 
 
 def _entry_step(key: str) -> str:
+    """Returns the part of a JSON path that selects ``key``: ``.name`` or ``["other text"]``."""
     return f".{key}" if key.isidentifier() else f"[{json.dumps(key, ensure_ascii=False)}]"

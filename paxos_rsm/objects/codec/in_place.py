@@ -14,6 +14,8 @@ _IS_FOR_COMMAND = ContextVar("is for command", default=False)
 
 
 def _subclass(plain: Any, *operators: str) -> type:
+    """Returns a subclass of ``plain`` whose in-place ``operators`` also accept the collections of the state."""
+
     def in_place(name: str) -> Callable[[Any, Any], Any]:
         operate = getattr(plain, name)
         return lambda self, other: operate(self, plain(other) if isinstance(other, plain) else other)
@@ -36,7 +38,7 @@ IN_PLACE = {
 
 
 def new_collection(cls: Any, *arguments: Any) -> Any:
-    """Returns ``cls(*arguments)``. Within :func:`for_command`, the result has the subclass."""
+    """Returns ``cls(*arguments)``. Within :func:`for_command`, a list, deque or set gets its IN_PLACE subclass."""
     if cls not in IN_PLACE or not _IS_FOR_COMMAND.get():
         return cls(*arguments)
     cls.__init__(collection := cls.__new__(IN_PLACE[cls]), *arguments)
@@ -44,7 +46,10 @@ def new_collection(cls: Any, *arguments: Any) -> Any:
 
 
 def for_command(load: Callable[[Any], Any], content: Any) -> Any:
-    """Returns ``load(content)``, with the subclasses in place of the built-in collections."""
+    """Returns ``load(content)``, decoding lists, deques and sets as their IN_PLACE subclasses.
+
+    With those, ``record.lines += self.items`` changes the list in place, as it does in plain Python.
+    """
     token = _IS_FOR_COMMAND.set(True)
     try:
         return load(content)

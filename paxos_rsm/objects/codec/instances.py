@@ -69,7 +69,10 @@ def caches_hash(cls: Any) -> bool:
 
 
 def hook_of(cls: Any) -> Any:
-    """Returns a function that runs on a record what its constructor runs after it has set the fields, or None."""
+    """Returns a function that runs the class's post-init hook, such as ``__post_init__``, on a record.
+
+    Returns None if there is no hook, or if it needs an ``InitVar`` that has no default.
+    """
     if is_model(cls):
         return methodcaller("model_post_init", None) if cls.__pydantic_post_init__ else None
     if not hasattr(cls, "__post_init__"):
@@ -84,7 +87,11 @@ def hook_of(cls: Any) -> Any:
 
 
 def can_replace(cls: Any, other: Any) -> bool:
-    """Whether a record of the class ``other`` loses no field and no override if it becomes a ``cls``."""
+    """Whether an instance of ``other`` can be encoded as a ``cls`` without losing data or behaviour.
+
+    Both classes must have the same field names. A subclass must also override no member of ``cls``, and add no property
+    or handwritten special method.
+    """
     names = {*fields_of(cls), *pydantic_fields(cls)}
     if {*fields_of(other), *pydantic_fields(other)} != names:
         return False
@@ -129,7 +136,10 @@ def instance_with(cls: Any, values: dict[str, Any], given: set[str]) -> Any:
 
 @cache
 def _without_hook(cls: Any) -> Any:
-    """Returns a Struct class without ``__post_init__``. Only its constructor can allocate a Struct."""
+    """Returns a subclass of a Struct whose ``__post_init__`` does nothing, or ``cls`` if it has no such hook.
+
+    A Struct can only be created by its constructor, so this is the only way to skip the hook.
+    """
     hooks = {"__post_init__": lambda _: None}
     return type(cls)(cls.__name__, (cls,), hooks) if hasattr(cls, "__post_init__") else cls
 

@@ -55,16 +55,17 @@ class JsonPlace(NamedTuple):
     """Whether a set here keeps its order, as those of the state do."""
 
     def at(self, step: str, like: Any = None, *, is_tracked: bool = False) -> "JsonPlace":
+        """Returns the place of a child value, whose path is this one plus ``step``."""
         return JsonPlace(self.path + step, self.dump, like, is_tracked)
 
     def hide(self, **properties: Any) -> None:
-        """Adds properties of the value to a dump."""
+        """Records properties that the value's JSON cannot show, such as a ``maxlen``. Does nothing outside a dump."""
         if self.dump is not None:
             hidden = self.dump.hidden
             hidden[self.path] = msgspec.structs.replace(hidden.get(self.path, Hidden()), **properties)
 
     def hidden(self) -> Hidden | None:
-        """Returns the properties that a dump has for the value."""
+        """Returns the properties that :meth:`hide` recorded for this path, or None. Marks them as used."""
         if self.dump is None or self.path not in self.dump.hidden:
             return None
         self.dump.used.add(self.path)

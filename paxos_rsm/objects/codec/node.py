@@ -33,7 +33,7 @@ class WrongValue(TypeError):
         """The innermost field, as ``Class.name``."""
 
     def inside(self, step: str, field: str = "") -> "WrongValue":
-        """Puts a step before the path, and returns the error."""
+        """Prepends ``step``, such as ``.name``, to the error's path as it leaves a nested value. Returns the error."""
         self.path, self.field = step + self.path, self.field or field
         return self
 
@@ -43,11 +43,14 @@ class WrongValue(TypeError):
 
 
 class NotAgreed(BaseException):
-    """A call needs what some servers lack, so it must not take effect. ``except Exception`` does not catch it."""
+    """A call uses a field, type or method that some servers lack, so it must not take effect.
+
+    It derives from BaseException, so that ``except Exception`` in the user's command cannot swallow it.
+    """
 
 
 class Writing(msgspec.Struct):
-    """The purpose for which values are dumped."""
+    """Options for ``TypeNode.dump``, which depend on whether the value is sent in a call or stored in the state."""
 
     is_call: bool = False
     """Whether the reader may have another version of the type. The state is read with the type in the log."""
@@ -65,7 +68,10 @@ class Writing(msgspec.Struct):
     """The number of default factories whose result contains the value."""
 
     def claim(self, value: Any) -> None:
-        """Raises WrongValue if a mutable value was seen before, because loading would make two copies."""
+        """Records a mutable value in ``seen``, if that is enabled. Raises WrongValue if it is already there.
+
+        One object in two places would be loaded as two independent copies.
+        """
         if (seen := self.seen) is not None:
             if id(value) in seen:
                 what = value.__class__.__name__
@@ -103,7 +109,14 @@ class OtherType(TypeError):
 
 
 class TypeNode(ABC):
-    """A declared type. Its parts may contain it, so whatever depends on them is computed at the first use."""
+    """Encodes, decodes and checks the values of one declared type. ``parts`` has the nodes of its fields or elements.
+
+    State, calls and JSON share these nodes, so that they agree on the meaning of a type. Invariant: a value of the
+    declared type is equal after :meth:`dump` and :meth:`load`, or :meth:`dump` raises.
+
+    A type may contain itself, so its parts may be incomplete during construction. Whatever depends on them is computed
+    at the first use.
+    """
 
     kind = "value"
     parts: Mapping[str, "TypeNode"] = MappingProxyType({})
@@ -114,7 +127,7 @@ class TypeNode(ABC):
     is_whole = False
     """Whether the state keeps a collection as one value, like a mutable record."""
     dumps_as_is: type | None = None
-    """The class whose values are their own content. Loops test it to save a call."""
+    """The class whose values :meth:`dump` returns unchanged, if any. Loops test it to save a call."""
     loads_as_is: type | None = None
     scalars: frozenset[type] = frozenset()
     """The classes of its decoded content. Empty: it is an array or a map."""
@@ -128,7 +141,10 @@ class TypeNode(ABC):
 
     @abstractmethod
     def dump(self, value: Any, writing: Writing) -> Any:
-        """Returns the content of a value. Raises WrongValue, or NotAgreed if only this server's type allows it."""
+        """Converts a value to *content*, the plain data that MessagePack encodes.
+
+        Raises WrongValue if the value does not fit the type, and NotAgreed if it fits only this server's wider type.
+        """
 
     @abstractmethod
     def load(self, content: Any) -> Any:
@@ -154,7 +170,10 @@ class TypeNode(ABC):
         return self.load(UNPACK(PACK(self.dump(value, FOR_CALL))))
 
     def _load_tagged(self, content: Any) -> Any:
-        """Loads content whose sender declares a union with this type. Refuses any other content."""
+        """Loads ``{tag: content}``, which a sender writes if it declares a union where the receiver has only this type.
+
+        Raises WrongValue if there is no tag, or if the tag names another type.
+        """
         if (tag := tag_of(content)) is None:
             raise self.unexpected(content)
         if tag.decode(errors="replace") not in (self.name, self.text()):
@@ -169,7 +188,10 @@ class TypeNode(ABC):
     # ---- the tree ------------------------------------------------------------------------------------------
 
     def walk(self, where: str = "") -> Iterator[tuple["TypeNode", str]]:
-        """Yields this node and each one below it once, with the field that declares it. This one's is ``where``."""
+        """Yields ``(node, field)`` once for each node of this type tree, breadth first.
+
+        ``field`` is the nearest enclosing record field, as ``Class.name``, or ``where`` outside of any record.
+        """
         queue, seen = [(self, where)], {self}
         for node, field in queue:
             yield node, field
@@ -179,7 +201,7 @@ class TypeNode(ABC):
                     queue.append((part, node.field_title(label) or field))
 
     def field_title(self, _label: str) -> str:
-        """Returns ``Class.name`` if a part is a field."""
+        """Returns ``Class.name`` for the part with this label if this node is a record, or else an empty string."""
         return ""
 
     def text(self, levels: int = TEXT_LEVELS) -> str:
@@ -194,7 +216,10 @@ class TypeNode(ABC):
 
     @cached_property
     def has_any_depth(self) -> bool:
-        """Whether its values may nest without limit, because a node is a part of several others or of itself."""
+        """Whether the type may be recursive, so that the nesting of its values must be checked.
+
+        The test is conservative: it is true whenever a node that has parts occurs twice in the tree.
+        """
         nested = [self, *(part for node, _ in self.walk() for part in node.parts.values() if part.parts)]
         return len(set(nested)) < len(nested)
 
@@ -203,7 +228,7 @@ class TypeNode(ABC):
         return ""
 
     def problems(self, where: str) -> Iterator[str]:
-        """Yields the problems of the whole tree, each after its path."""
+        """Yields a message for each unsupported type in the tree, prefixed with ``where`` and the declaring field."""
         for node, field in self.walk(where):
             if problem := node.problem():
                 yield f"{where}: {problem}" if field == where else f"{where}: {field}: {problem}"
@@ -211,11 +236,14 @@ class TypeNode(ABC):
     # ---- forms ---------------------------------------------------------------------------------------------
 
     def details(self) -> dict[str, str]:
-        """See :attr:`NodeForm.details`."""
+        """Returns what the log records about this type besides its name and parts, such as the members of an enum."""
         return {"whole": ""} if self.is_whole else {}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
-        """Makes this copy of a node read and write the logged type of the same kind and name. Raises OtherType."""
+        """Restricts this node, in place, to the logged type ``form``. ``Agreement.narrowed`` calls it on a copy.
+
+        Raises OtherType if the node cannot represent all values of the logged type.
+        """
         if self.parts.keys() != form.parts.keys():
             raise OtherType
         self.is_whole = "whole" in form.details
@@ -240,10 +268,11 @@ class TypeNode(ABC):
 
     @cached_property
     def _limited(self) -> Any:
+        """A decoder that enforces ``limits``. It checks a collection as a list, because only the length matters."""
         return msgspec.msgpack.Decoder(ANNOTATED[list if self.parts else self.cls, *self.limits])
 
     def parts_of(self, _value: Any) -> Iterable[tuple[str, "TypeNode", Any]]:
-        """Returns the parts of a loaded value, each after its step in a path and its node."""
+        """Returns ``(step, node, child)`` for each field or element of a value. ``step`` is its path, as in ``[0]``."""
         return ()
 
     def check_all(self, value: Any, *, only_scalars: bool = False) -> None:
@@ -319,4 +348,5 @@ def tag_of(content: Any) -> bytes | None:
 
 
 def are_all(values: Iterable[Any], cls: type | None) -> bool:
+    """Whether every value has exactly the class ``cls``. False if ``cls`` is None."""
     return cls is not None and {cls}.issuperset(map(type, values))

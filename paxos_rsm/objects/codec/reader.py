@@ -91,12 +91,16 @@ class TypeReader:
         return self._read(annotation, self._scope)
 
     def _any(self, node: AnyNode) -> TypeNode:
+        """Fills an ``Any`` node with its members, the supported scalars and collections of ``Any``.
+
+        Returns the node.
+        """
         node.declared += [*map(self.read, ANY_SCALARS), DictNode(dict, node, node)]
         node.declared += [ElementsNode(cls, node) for cls in (list, tuple, set, frozenset, deque)]
         return node
 
     def _read(self, annotation: Any, scope: _TypeScope) -> TypeNode:
-        """Reads the constructs of ``typing``."""
+        """Returns the node for an annotation. Resolves unions, aliases and other ``typing`` constructs to classes."""
         origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
         package, name = (
             str(getattr(origin, "__module__", "")).partition(".")[0],
@@ -139,7 +143,7 @@ class TypeReader:
         )  # simulations replace `datetime`
 
     def _wrapped(self, annotation: Any, scope: _TypeScope) -> TypeNode:
-        """Reads the type in ``Annotated``, ``Final`` or a ``NewType``."""
+        """Reads the type inside ``Annotated``, ``Final`` or a ``NewType``. Such a collection is stored as one value."""
         node = self._read(annotation, scope)
         node.is_whole = isinstance(node, DictNode | ElementsNode)
         return node
@@ -165,6 +169,10 @@ class TypeReader:
         return node
 
     def _class(self, cls: Any, annotation: Any, scope: _TypeScope) -> TypeNode:
+        """Returns the node for a scalar, enum, collection or record.
+
+        ``annotation`` is ``cls`` with its type arguments.
+        """
         if scalar := _scalar(cls):
             return scalar
         if issubclass(cls, Enum):
@@ -188,6 +196,10 @@ class TypeReader:
         return ElementsNode(cls, parts[0])
 
     def _record(self, annotation: Any, outer: _TypeScope) -> TypeNode:
+        """Returns the node for a class with fields, creating it on first use.
+
+        Any other class gets an UnsupportedNode.
+        """
         for each, known in self._records:
             if each == annotation:
                 return known

@@ -1,7 +1,7 @@
 """The nodes of *records*: dataclasses, attrs classes, structs, models, named tuples, plain classes and TypedDicts.
 
 Loading sets the fields directly, so constructors, converters and validators run once, as in plain Python. A *hook*,
-such as ``__post_init__``, runs again only to derive the attributes that are no fields, and cannot change a field.
+such as ``__post_init__``, runs again only to derive the attributes that are not fields, and cannot change a field.
 """
 
 from collections import deque
@@ -80,16 +80,21 @@ class RecordNode(TypeNode):
 
     @cached_property
     def _dumpers(self) -> list[tuple[str, Any, Any]]:
+        """``(name, class that needs no conversion, dump function)`` for each field that all servers have."""
         agreed = sorted(self.parts.keys() - self._withheld)
         return [(name, self.parts[name].dumps_as_is, self.parts[name].dump) for name in agreed]
 
     @cached_property
     def _loaders(self) -> list[tuple[str, Any, Any]]:
+        """``(name, class that needs no conversion, load function)`` for each field."""
         return [(name, node.loads_as_is, node.load) for name, node in self.parts.items()]
 
     @cached_property
     def _expected(self) -> frozenset[str]:
-        """The attributes whose loss is no concern. ``Box[int](...)`` sets ``__orig_class__``."""
+        """Names of the attributes that an instance may have without losing data when it is encoded.
+
+        These are its fields, its caches, and the ``__orig_class__`` that ``Box[int](...)`` sets.
+        """
         cached = [
             name
             for name in dir(self.cls)
@@ -99,7 +104,10 @@ class RecordNode(TypeNode):
 
     @cached_property
     def _other_slots(self) -> list[str]:
-        """The slots that are no fields. Those of attrs are caches, and those of pydantic begin with underscores."""
+        """Names of the slots that are not fields, and whose values would therefore not be encoded.
+
+        It ignores the extra slots of attrs classes, which are caches, and dunder names such as pydantic's.
+        """
         names = (
             []
             if hasattr(self.cls, "__attrs_attrs__")
@@ -113,7 +121,7 @@ class RecordNode(TypeNode):
 
     @cached_property
     def is_simple(self) -> bool:
-        """Whether a record is nothing but its ``__dict__``, which has its fields."""
+        """Whether all fields live in the instance's ``__dict__``, so that fast paths may read and replace that dict."""
         members = [getattr_static(self.cls, name, None) for name in (*self.parts, *self._other_slots)]
         has_descriptors = any(hasattr(each, "__set__") for each in members)
         return (
@@ -126,12 +134,15 @@ class RecordNode(TypeNode):
 
     @cached_property
     def is_flat(self) -> bool:
-        """Whether every change of a record shows in its ``__dict__``."""
+        """Whether the fields are immutable values in ``__dict__``, so that a shallow copy of it reveals any change."""
         has_dict = self.is_simple or is_model(self.cls)
         return has_dict and not any(each.is_mutable for each in self.parts.values())
 
     def fast_decoder(self) -> Callable[[Any], Any] | None:
-        """Returns a function from stored bytes to a record in which msgspec loads the fields, if it can load all."""
+        """Returns a function that decodes stored bytes to a record, letting msgspec convert the fields.
+
+        Returns None unless the record is simple and mutable, and all its fields are scalars that msgspec supports.
+        """
         types: dict[str, Any] = {name: node.dumps_as_is for name, node in self.parts.items()}
         if not self.is_simple or not self._is_settable or None in types.values():
             return None
@@ -174,6 +185,7 @@ class RecordNode(TypeNode):
         return content
 
     def dump_all(self, values: list[Any], writing: Writing) -> list[Any]:
+        """Dumps a list of records. For many simple ones, it converts one field of all records at a time, for speed."""
         is_regular = len(values) >= ROWS_MIN and self.is_simple and not (self._withheld or self._required)
         rows = list(map(vars, values)) if is_regular and are_all(values, self.cls) else []
         if set(map(len, rows)) != {len(self.parts)} or not (columns := _columns(rows, sorted(self.parts))):
@@ -189,12 +201,20 @@ class RecordNode(TypeNode):
         return _rows(contents)
 
     def _may_lack(self, name: str) -> bool:
-        """Whether a field comes back without a value if it has none."""
+        """Whether a record may have no value for this field.
+
+        That holds for attributes of a plain class, fields that the constructor does not take, and fields whose default
+        is UNSET.
+        """
         is_set_later = not is_record(self.cls) or not (is_model(self.cls) or name in parameters_of(self.cls))
         return is_set_later or declared_default(self.cls, name)[0] is UNSET
 
     def _convert(self, value: Any, writing: Writing) -> Any:
-        """Returns a record for a dict, or for a record of another class that loses nothing. Raises WrongValue."""
+        """Returns a record that can be dumped in place of ``value``, which does not have exactly the declared class.
+
+        A dict of fields goes through the constructor. An instance of an equivalent class is returned unchanged. Raises
+        WrongValue if the value cannot stand for a record, or would lose data.
+        """
         if writing.takes_subclasses and isinstance(value, self.cls):
             return value
         if writing.seen is None:  # otherwise the command has gone on using the value
@@ -215,12 +235,15 @@ class RecordNode(TypeNode):
         raise self.unexpected(value)
 
     def _validated(self, fields: Any) -> Any:
-        """Creates a record from a dict that stands for it."""
+        """Creates a record from a dict of fields, by converting each to its type and calling the constructor."""
         values = {name: each for name, each in self._by_name(fields).items() if name in self.parts}
         return self.constructed({name: self.parts[name].converted(each) for name, each in values.items()})
 
     def _by_name(self, fields: Any) -> dict[str, Any]:
-        """Returns a user's fields without aliases and tag. Those of a named tuple or struct may be a sequence."""
+        """Returns the given ``fields`` as a dict by field name. Resolves aliases, and drops a struct's tag.
+
+        ``fields`` is a mapping. For a named tuple or a struct, it may also be a sequence in the order of the fields.
+        """
         if isinstance(fields, list | tuple) and issubclass(self.cls, tuple | msgspec.Struct):
             keys = [*self._tag, *self.parts]
             fields = dict(zip(keys, fields, strict=len(fields) > len(keys)))  # too many elements raise
@@ -249,6 +272,10 @@ class RecordNode(TypeNode):
         return record
 
     def _check_agreed(self, value: Any) -> None:
+        """Raises NotAgreed if servers with the logged version of the class could not represent this record.
+
+        That happens if they require a field that this class has retired, or if a new field differs from its default.
+        """
         for name in self._required:
             if name not in self.parts:
                 raise NotAgreed(f"not all servers have retired {self.field_title(name)} yet")
@@ -257,7 +284,7 @@ class RecordNode(TypeNode):
                 raise NotAgreed(f"not all servers have {self.field_title(name)} yet")
 
     def _others(self, value: Any) -> dict[str, Any]:
-        """Returns the attributes that are not written."""
+        """Returns the record's attributes that are neither fields nor caches, by name. Encoding omits them."""
         attributes = getattr(value, "__dict__", {})
         others = {name: attributes[name] for name in attributes.keys() - self._expected}
         if isinstance(value, dict) and (items := dict(value)):
@@ -265,7 +292,11 @@ class RecordNode(TypeNode):
         return others | {name: getattr(value, name) for name in self._other_slots if hasattr(value, name)}
 
     def _check_others(self, value: Any, content: dict[Any, Any], writing: Writing) -> None:
-        """Raises WrongValue unless the hook derives the attributes that are not written."""
+        """Raises WrongValue if the record has an attribute, other than a field, that encoding would lose.
+
+        An attribute is safe if the post-init hook recreates it, so this loads the dumped ``content`` and compares. In a
+        call, it usually only marks ``content``, so that the receiver runs the hook.
+        """
         if not (others := self._others(value)) or (writing.takes_subclasses and type(value) is not self.cls):
             return
         if writing.is_call and is_record(self.cls):  # the receiver gets whatever the hook derives
@@ -281,7 +312,10 @@ class RecordNode(TypeNode):
     # ---- loading -------------------------------------------------------------------------------------------
 
     def load(self, content: Any) -> Any:
-        """Ignores other fields. They are retired, or the sender has a later class."""
+        """Builds a record from its dumped fields, without calling the constructor.
+
+        It ignores unknown fields, which are retired or come from a later version of the class.
+        """
         if type(content) is not dict or (len(content) == 1 and tag_of(content)):
             return self._load_tagged(content)
         values = {}
@@ -300,6 +334,7 @@ class RecordNode(TypeNode):
         return self.restored(values, content.get(UNSET_FIELDS, ()), DERIVES in content)
 
     def load_all(self, contents: list[Any]) -> list[Any]:
+        """Loads a list of records. For many simple ones, it converts one field of all records at a time, for speed."""
         is_regular = (
             len(contents) >= ROWS_MIN and self.is_simple and self._hook is None and are_all(contents, dict)
         )
@@ -316,7 +351,11 @@ class RecordNode(TypeNode):
         return records
 
     def restored(self, values: dict[str, Any], unset: Collection[str] = (), derives: bool = False) -> Any:
-        """Returns a record with exactly these fields. The others get their defaults."""
+        """Builds a record from field ``values``, without calling the constructor. Missing fields get their defaults.
+
+        ``unset`` names the fields that a pydantic model should report as unset. The post-init hook runs if ``derives``
+        is set, the record is frozen, or a field still has no value. Raises WrongValue if a required field is missing.
+        """
         given = values.keys() - unset
         if len(values) < len(self.parts):
             values = {
@@ -344,7 +383,10 @@ class RecordNode(TypeNode):
         return default
 
     def _derive(self, record: Any, values: dict[str, Any], given: set[str]) -> None:
-        """Runs the hook, and then undoes what it did to the fields."""
+        """Runs the post-init hook to recreate derived attributes, and then resets the fields to ``values``.
+
+        The hook already ran when the record was first created, so its changes to fields must not apply twice.
+        """
         mutable = {name: node for name, node in self.parts.items() if node.is_mutable and name in values}
         before = {name: PACK(node.dump(values[name], TRUSTED)) for name, node in mutable.items()}
         try:
@@ -374,7 +416,10 @@ class RecordNode(TypeNode):
         return f"{self.title}[{', '.join(arguments)}]" if arguments else self.title
 
     def _why_required(self, name: str) -> str:
-        """Returns why a stored record cannot lack a field. Empty: it can."""
+        """Returns why this field cannot be added to records that were stored without it.
+
+        The result is empty if the field has a constant default that can be stored.
+        """
         try:
             default = default_of(self.cls, name)
             if default is not UNSET:
@@ -386,6 +431,7 @@ class RecordNode(TypeNode):
         return ""
 
     def details(self) -> dict[str, str]:
+        """Returns the fields that have no usable default, as the keys of a dict."""
         return {name: "" for name in self.parts if self._why_required(name)}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
@@ -419,11 +465,13 @@ class RecordNode(TypeNode):
 
     @cached_property
     def _tag(self) -> dict[str, Any]:
+        """``{tag field: tag}`` for a tagged msgspec Struct. Empty for other classes."""
         config = getattr(self.cls, "__struct_config__", None)
         return {config.tag_field: config.tag} if config and config.tag_field else {}
 
     @cached_property
     def _json_keys(self) -> dict[str, str]:
+        """The JSON key of each field of a msgspec Struct, which may rename its fields. Empty for other classes."""
         return dict(zip(self.parts, getattr(self.cls, "__struct_encode_fields__", ()), strict=False))
 
     @cached_property
@@ -434,7 +482,10 @@ class RecordNode(TypeNode):
 
     @cached_property
     def _likes(self) -> dict[str, Any]:
-        """The defaults of the fields that are deques or dicts. Other factories may count, so they do not run."""
+        """The default values of the deque and dict fields, from which a dump infers a ``maxlen`` or a dict's class.
+
+        The factories of other fields are not called, because they may have side effects, such as advancing a counter.
+        """
         likes = {}
         for name, node in self.parts.items():
             if issubclass(node.cls, deque | Mapping):
@@ -473,6 +524,7 @@ class RecordNode(TypeNode):
             raise WrongJson(f"{place.path}{error.path}: {error.reason}") from None
 
     def _unset_in(self, _values: dict[str, Any], _place: JsonPlace) -> Collection[str]:
+        """Returns the fields to mark as unset when a dump is loaded. Only pydantic models have any."""
         return ()
 
 
@@ -529,7 +581,7 @@ class ModelNode(RecordNode):
 
 
 class NamedTupleNode(RecordNode):
-    """A named tuple. In the state, its content is an array, so its fields cannot change."""
+    """A named tuple. The state stores it as an array, so a later class cannot add, remove or reorder fields."""
 
     kind = "named tuple"
 
@@ -616,7 +668,7 @@ class TypedDictNode(RecordNode):
 
 
 def _columns(rows: list[Any], names: Collection[str]) -> dict[str, list[Any]]:
-    """Returns the values of each field. Empty if a row lacks one, or has UNSET."""
+    """Transposes dicts into one list of values for each name. Returns ``{}`` if any value is missing or UNSET."""
     with suppress(KeyError):
         columns = {name: list(map(itemgetter(name), rows)) for name in names}
         return {} if any(msgspec.UnsetType in set(map(type, each)) for each in columns.values()) else columns
@@ -624,6 +676,7 @@ def _columns(rows: list[Any], names: Collection[str]) -> dict[str, list[Any]]:
 
 
 def _rows(columns: dict[Any, Any]) -> list[Any]:
+    """Reverses :func:`_columns`: returns one dict for each position in the columns."""
     return list(map(dict, map(zip, repeat(list(columns)), zip(*columns.values(), strict=False))))
 
 

@@ -45,7 +45,7 @@ FOLD = "[fold]"
 
 
 class ScalarNode(TypeNode):
-    """A class that MessagePack has."""
+    """A type that MessagePack encodes natively, such as ``int`` or ``str``."""
 
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
@@ -83,7 +83,7 @@ class ScalarNode(TypeNode):
 
 
 class TextNode(ScalarNode):
-    """One of PARSERS."""
+    """A type that is encoded as text: Decimal, date, UUID or timedelta."""
 
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
@@ -165,7 +165,7 @@ def _with_known_zone(moment: Any) -> Any:
 
 
 def _suffix_of(moment: datetime | time) -> str:
-    """Returns what ISO 8601 cannot say about a moment."""
+    """Returns the suffix for what ISO 8601 cannot express: the zone's name and the fold, as in ``[Europe/Berlin]``."""
     zone, fold = moment.tzinfo, FOLD * moment.fold
     if isinstance(zone, ZoneInfo) and zone.key:
         return f"[{zone.key}]{fold}"
@@ -180,7 +180,10 @@ class WrapperNode(TypeNode):
     def __init__(
         self, cls: type, inner: type, unwrap: Callable[[Any], Any], wrap: Callable[[Any], Any] | None = None
     ) -> None:
-        """``wrap`` restores a value. The default is the constructor, which always converts a bare scalar."""
+        """``unwrap`` converts a value to a scalar of the class ``inner``, and ``wrap`` converts it back.
+
+        ``wrap`` defaults to ``cls``. A bare scalar that a user passes in place of a value always goes through ``cls``.
+        """
         super().__init__(cls)
         self._inner, self._unwrap, self._wrap = ScalarNode(inner), unwrap, wrap or cls
         self.scalars, self.can_change = self._inner.scalars, cls.__hash__ is None
@@ -223,7 +226,7 @@ class EnumNode(TypeNode):
     """An enum. A member's content is its value if that is a string or an integer, and else a map with its name."""
 
     def __init__(self, cls: type[Enum], *, keeps_values: bool = False) -> None:
-        """``keeps_values``: a member's value stays a value, as in a model with ``use_enum_values``."""
+        """With ``keeps_values``, a raw value is not converted to its member, as with pydantic's ``use_enum_values``."""
         super().__init__(cls)
         self.kind = "enum or value" if keeps_values else "enum"
         self._keeps_values = keeps_values
@@ -243,7 +246,7 @@ class EnumNode(TypeNode):
             ) from None
 
     def own_name(self, name: str) -> str:
-        """Resolves the name of an alias."""
+        """Returns the canonical name of the member ``name``, which may be an alias. An unknown name is unchanged."""
         return str(getattr(self.cls.__members__.get(name), "name", name))
 
     def dump(self, value: Any, writing: Writing) -> Any:
@@ -300,7 +303,7 @@ def _content_of(member: Enum) -> Any:
 
 
 class LiteralNode(TypeNode):
-    """Some values of one class. A Literal with values of several classes is a union of these nodes."""
+    """A Literal whose values all have one class. A Literal with several classes is a union of these nodes."""
 
     kind = "Literal"
 

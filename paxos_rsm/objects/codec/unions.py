@@ -77,13 +77,13 @@ class UnionNode(TypeNode):
 
     @cached_property
     def _sole(self) -> TypeNode | None:
-        """The only member besides None."""
+        """The ``X`` of ``X | None``, whose content needs no tag. None if the union has several such members."""
         others = [each for each in self.parts.values() if each.cls is not NoneType]
         return others[0] if len(others) == 1 else None
 
     @cached_property
     def _untagged(self) -> dict[type, TypeNode]:
-        """The members whose content has a class that no other member's has, by that class."""
+        """Maps a class of encoded scalars to the only member that produces it. These members need no tag."""
         members = [each for each in self.parts.values() if each.scalars]
         counts = Counter(cls for each in members for cls in each.scalars)
         unique = [each for each in members if all(counts[cls] == 1 for cls in each.scalars)]
@@ -101,14 +101,18 @@ class UnionNode(TypeNode):
         return {cls: [each for each in members if cls in each.classes] for cls in classes}
 
     def _candidates(self, value: Any) -> list[TypeNode]:
-        """Returns the members for the class of a value, or else for its nearest base class, or ``float``."""
+        """Returns the members that declare the value's class, or else its nearest base class. An int may be a float."""
         for cls in value.__class__.__mro__:
             if cls in self._by_class:
                 return self._by_class[cls]
         return self._by_class.get(float, []) if isinstance(value, int) else []
 
     def _chosen(self, value: Any, writing: Writing) -> tuple[TypeNode, Any]:
-        """Returns the member for a value, and its content. Prefers a member that needs no conversion."""
+        """Selects the member of the union that encodes ``value``. Returns that member and the dumped value.
+
+        If the value's class does not decide, it tries each candidate and prefers the one that preserves the value best.
+        Raises WrongValue if none fits.
+        """
         candidates = self._by_class.get(value.__class__) or self._candidates(value)
         if only := candidates[0] if len(candidates) == 1 else None if self.withheld else self._sole:
             return only, only.dump(value, writing)
@@ -128,7 +132,10 @@ class UnionNode(TypeNode):
         return member, content if writing == trial else member.dump(value, writing)
 
     def _renames(self, member: TypeNode, name: str) -> bool:
-        """Whether a record of the class ``name`` would become one of several other classes, by its fields alone."""
+        """Whether using ``member`` for a record of the class ``name`` would be a guess among several record classes.
+
+        For example, ``Cat | Dog`` must not turn a ``Fish`` into a ``Cat`` only because their fields match.
+        """
         names = {each.name for each in self._members if isinstance(each, RecordNode)}
         return len(names) > 1 and member.name in names and member.name != name.partition("[")[0]
 
@@ -168,7 +175,10 @@ class UnionNode(TypeNode):
         raise WrongValue(f"Expected `{self.text()}`, got `{name[:100]}`")
 
     def _load_any(self, content: Any, members: Iterable[TypeNode]) -> Any:
-        """Loads content whose sender has another type, if all members that accept it give the same value."""
+        """Loads content that does not identify its member, because the sender declares a different type.
+
+        It tries the plausible ``members``. Raises WrongValue if none accepts the content, or if their results differ.
+        """
         name = content.get(CLASS_NAME) if type(content) is dict else None
         values = []
         for each in [
@@ -201,6 +211,10 @@ class UnionNode(TypeNode):
         return [("", self._member_for(value), value)]
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Pairs each logged member with a declared one, or raises OtherType.
+
+        The remaining members become ``withheld``.
+        """
         unmatched, parts = dict(self.parts), {}
         for tag, position in form.parts.items():
             logged = agreement.forms[position]
@@ -229,14 +243,21 @@ class UnionNode(TypeNode):
         return content if is_clear else [self._tags[member].decode(), content]
 
     def _named_in(self, content: Any) -> list[TypeNode]:
-        """Returns the member that JSON of the form ``[name, value]`` names."""
+        """If the JSON is ``[name of a member, value]``, returns a list with that member.
+
+        Otherwise the list is empty.
+        """
         is_pair = type(content) is list and len(content) == 2
         return [each for tag, each in self.parts.items() if is_pair and content[0] == tag]
 
     def _readings(self, content: Any, place: JsonPlace) -> tuple[dict[TypeNode, Any], list[str]]:
-        """Returns the members that accept some JSON, each with its value, and the errors of the others.
+        """Tries to read JSON as members of the union. Returns the value for each member that fits, and the errors.
 
-        It stops at the first group that fits: the member named by ``[name, value]``, one of a scalar's class, or all.
+        It stops after the first of these steps that succeeds:
+
+        1. The member that ``[name, value]`` names.
+        2. The member with the natural class of a scalar, such as ``int`` before ``float`` for 1.
+        3. All members.
         """
         members = [each for each in self.parts.values() if each.cls is not NoneType or content is None]
         named = self._named_in(content)
@@ -264,7 +285,10 @@ class UnionNode(TypeNode):
 
 
 def _likeness(node: TypeNode, content: Any, value: Any) -> tuple[bool, bool, bool]:
-    """Returns whether a value comes back equal as a member, keeps that member's constraints, and keeps its classes."""
+    """Ranks how well a union member preserves ``value``, which it has dumped as ``content``. Higher is better.
+
+    The tuple says whether the reloaded value is equal, meets the member's constraints, and has the same ``repr``.
+    """
     loaded, is_valid = node.load(UNPACK(PACK(content))), False
     with suppress(WrongValue):
         node.check_all(loaded)
@@ -273,6 +297,7 @@ def _likeness(node: TypeNode, content: Any, value: Any) -> tuple[bool, bool, boo
 
 
 def _built_in(value: Any) -> Any:
+    """Encoder hook that converts a collection that msgspec does not know to a dict or a list."""
     if not isinstance(value, Mapping | MutableSequence | Set):
         raise TypeError
     return dict(value) if isinstance(value, Mapping) else list(value)
@@ -294,13 +319,13 @@ class AnyNode(UnionNode):
     """Whether its values must stay hashable."""
 
     def __init__(self, *, is_implied: bool = False, is_unread: bool = False) -> None:
-        """``is_implied``: it stands for an unbound type variable. ``is_unread``: see ``Unread``."""
+        """``is_implied`` marks an unbound type variable. With ``is_unread``, JSON is passed through unconverted."""
         super().__init__()
         self.name, self.is_implied, self._is_unread = "Any", is_implied, is_unread
 
     @cached_property
     def keys(self) -> UnionNode:
-        """The type of keys in JSON, which must show their class."""
+        """The node for dict keys in a JSON dump: a union of the immutable members, so that 1 and "1" stay distinct."""
         return UnionNode(each for each in self.declared if not each.can_change)
 
     @cached_property
@@ -341,7 +366,7 @@ class AnyNode(UnionNode):
         return ""
 
     def narrow(self, _form: NodeForm, _agreement: Narrowing) -> None:
-        """All servers have the same members."""
+        """Does nothing, because ``Any`` has the same members on all servers."""
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
         member = self._member_for(value)

@@ -30,14 +30,18 @@ Run: TypeAlias = Callable[..., bytes]
 NOT_CACHING = (FunctionType, staticmethod, classmethod, property, GetSetDescriptorType, MemberDescriptorType)
 MUTABLE = (MutableMapping, MutableSequence, MutableSet)
 EXACT = ("str", "bytes", "int", str, bytes, int)
-"""Annotations of arguments that are alike if they are equal, unlike 1 and 1.0."""
+"""Argument types whose equal values are interchangeable as cache keys, unlike 1 and 1.0."""
 
 
 class Caches:
-    """The caches that the objects of a class may use."""
+    """Finds and clears the caches that a class's methods may fill, such as ``cached_property`` and ``lru_cache``.
+
+    Caches are not replicated, and neither an effect nor an undo updates them. Clearing them keeps a call from seeing a
+    value that was computed from an earlier or undone state.
+    """
 
     def __init__(self, replicated: Any) -> None:
-        """``replicated`` must be a new object."""
+        """Inspects ``replicated`` and its class for caches. The object must be new, so that none is filled yet."""
         definition = definition_of(type(replicated))
         value_classes = list(dict.fromkeys(classes_in(definition)))
         members = {name: static_attribute(type(replicated), name) for name in dir(type(replicated))}
@@ -62,13 +66,20 @@ class Caches:
         self.watch(list(filter(_may_receive_state, self._near_class)))
 
     def watch_near_class(self, *, has_other_constants: bool) -> None:
-        """Chooses which memoized functions to empty: all of them while logged constants differ from the class's."""
+        """Clears the memoized functions in and around the class, and selects those that :meth:`clear` will clear.
+
+        Normally these are the functions whose arguments may be part of the state. While a deployment changes class
+        constants (``has_other_constants``), any result may depend on those, so all functions are selected.
+        """
         for function in self._near_class:
             function.cache_clear()
         self.watch([each for each in self._near_class if has_other_constants or _may_receive_state(each)])
 
     def watch(self, functions: list[Any], *, sets_attributes: bool = False) -> None:
-        """Sets the memoized functions that :meth:`clear` empties. ``sets_attributes``: methods may cache by hand."""
+        """Sets the memoized functions that :meth:`clear` empties.
+
+        ``sets_attributes`` means that methods may also cache values in undeclared attributes of the object.
+        """
         self._functions = functions + self._own_functions
         self.exist = bool(self._has_attributes or self._functions or sets_attributes)
         """Whether there may be any caches. If not, calls need nothing of this class."""
@@ -171,7 +182,10 @@ def _is_app(module: Any) -> bool:
 
 
 def _may_receive_state(memoized: Any) -> bool:
-    """Whether a function may get a part of the state, unlike ``compiled(pattern: str)``."""
+    """Whether a memoized function's arguments may refer to the state, so that its cached results can become stale.
+
+    False only if every parameter is declared as str, bytes or int, as in ``compiled(pattern: str)``.
+    """
     with suppress(NameError, ValueError):  # in an annotation, or there is no signature
         return any(each.annotation not in EXACT for each in signature(memoized).parameters.values())
     return True

@@ -41,7 +41,10 @@ DECODE_REQUEST = msgspec.msgpack.Decoder(RoundRequest).decode
 
 
 class CopyFeed:
-    """The server's end of one copy. The copy gets an object when a round first calls it."""
+    """Produces the messages that keep the executor's copy of the objects equal to the server's applied state.
+
+    The first round that calls an object sends its snapshot. Later rounds send only the effects applied since.
+    """
 
     def __init__(self, objects: Machines) -> None:
         self._objects = objects
@@ -74,7 +77,7 @@ class CopyFeed:
 
 
 class ObjectCopies:
-    """The executor's end. It takes over machines of the server's classes."""
+    """The executor's copy of the objects, which applies the messages of a :class:`CopyFeed`."""
 
     def __init__(self, objects: Machines) -> None:
         self.objects = objects

@@ -36,6 +36,7 @@ class FolderSnapshots(ObjectSnapshots):
         return cut(chain([first], self._parts_of_all()), PART_BYTES)
 
     def _parts_of_all(self) -> Iterator[bytes]:
+        """Returns the snapshot parts of all objects as of this call, even if they are consumed later."""
         return self._parts_in(self._stored.journal.view({}), self._stored.entries, self._stored.form.shapes)
 
     def _parts_in(self, view: View, objects: TrackedDict, shapes: Mapping[str, Shape]) -> Iterator[bytes]:

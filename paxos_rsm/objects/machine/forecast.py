@@ -41,7 +41,7 @@ class Forecast:
         return self._free_bytes <= 0
 
     def knows_conditions(self, txn: Txn) -> bool:
-        """Whether the round leaves the keys in a transaction's conditions as they are in the applied state."""
+        """Whether the conditions of ``txn`` can be predicted, because the round has written none of their keys."""
         for compare in txn.compare:
             read = span(compare.key, compare.range_end)
             nearest = bisect_left(self._keys, compare.key)

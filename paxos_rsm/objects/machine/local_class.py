@@ -14,7 +14,11 @@ log = logging.getLogger(__name__)
 
 
 class LocalClass:
-    """This server's class, and what its earlier runs permit (``server/bootstrap/machine_code.py``). Not replicated."""
+    """The version of a replicated class that this server has loaded, which may differ from the logged form.
+
+    Every form from the log or a snapshot passes through :meth:`accept`, so a server stops rather than silently dropping
+    stored data. Nothing here is replicated. ``server/bootstrap/machine_code.py`` sets the options at startup.
+    """
 
     def __init__(self, definition: Definition) -> None:
         self.definition = definition
@@ -26,7 +30,7 @@ class LocalClass:
         self.may_drop_data = False
         """Whether stored attributes and fields that the class lacks are dropped with a warning, as in development."""
         self.changed: Callable[[], str] = str
-        """Returns why this class cannot continue a state of which the log does not say the form. Empty: it can."""
+        """For old logs without a form: returns why this class cannot replay them, or an empty string."""
         self.withheld: Collection[str] = ()
         """New commands of this class. They are refused while the log does not say the form: others may lack them."""
 
@@ -37,7 +41,11 @@ class LocalClass:
         return earlier_forms(self.definition)
 
     def rules_for(self, version: int, form: Form | None) -> ObjectRules:
-        """Chooses the rules for a form, or in the oldest logs for a version. Raises MachineFailed."""
+        """Returns the rules for running this class under a logged ``form``: the current rules, or those for old logs.
+
+        The oldest logs have only a ``version``, and a new object has neither. Raises MachineFailed if the class does
+        not fit.
+        """
         if ObjectRules.apply_to(form, self.name) if form else version == NO_VERSION:
             return ObjectRules(self.definition, form)
         if form is None and version > self.definition.version:
@@ -60,7 +68,10 @@ class LocalClass:
         return logged
 
     def check_lacking(self, names: Collection[str]) -> None:
-        """Raises MachineFailed unless the class may drop these stored names, which it lacks."""
+        """Checks that the stored attributes or fields ``names``, which this class lacks, may be dropped.
+
+        Raises MachineFailed unless they are declared as Retired. With ``may_drop_data``, it only logs a warning.
+        """
         if lost := sorted(set(names) - self.definition.retired):
             problem = f"the stored {self.name} has {', '.join(lost)}, which this class lacks"
             if not self.may_drop_data:

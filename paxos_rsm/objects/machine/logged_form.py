@@ -6,7 +6,11 @@ from paxos_rsm.objects.machine.rules import ObjectRules
 
 
 class LoggedForm:
-    """The period from one form to the next. The oldest logs have only versions, and a new object has neither."""
+    """The form that is currently in force, and how this server's class differs from it.
+
+    Each new form replaces this object, so nothing derived from the previous form survives. The oldest logs have a
+    version instead of a form, and a new object has neither.
+    """
 
     def __init__(self, rules: ObjectRules, version: int, number: int, *, is_current: bool) -> None:
         self.rules = rules

@@ -78,7 +78,11 @@ class ObjectFolder(ObjectMachine):
         return name.decode(errors="replace"), rest
 
     def _run_on(self, name: str, run: Callable[[], R]) -> R:
-        """Calls ``run`` while :attr:`object` is the object ``name``. Creates and deletes that object as needed."""
+        """Calls ``run`` with ``self.object`` switched from the template to the object ``name``, and returns its result.
+
+        A missing object is created first, and is kept only if ``run`` changes it. The object is deleted afterwards if
+        ``run`` has asked for that.
+        """
         journal, template = self.stored.journal, self.object
         if journal.notes is not None:
             self._note_object(name)
@@ -242,6 +246,8 @@ class ObjectFolder(ObjectMachine):
 
 
 class _FolderCalls(MethodCalls):
+    """Runs the methods of the folder itself, ``names`` and ``delete``."""
+
     def _attempt(self, journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
         if journal.definition.replays_commands:  # then all servers must accept the same calls
             method = journal.definition.for_all_servers(method)

@@ -52,7 +52,20 @@ log = logging.getLogger(__name__)
 
 
 class ObjectMachine(RunsRounds):
-    """Runs one replicated object, with the optional interfaces for effects, time, forms and waiting queries."""
+    """The state machine of one replicated object.
+
+    Users' commands need not be deterministic, so only the leader runs them. :meth:`compute` turns a call into an
+    effect, and the executor then undoes its changes. Once the effect is decided, every server applies it with
+    :meth:`apply_if_fresh`. In logs of earlier releases, which have no effects, every server runs the commands.
+
+    Invariants:
+
+    1. An effect applies only to the state version and the time from which it was computed. Otherwise it is *stale*, and
+       changes nothing.
+    2. An effect changes only attributes and fields that the logged form has.
+    3. An object is never left with part of an effect. If an effect does not fit, the object is quarantined or the
+       server stops (:meth:`_stops_server`).
+    """
 
     objects: "Mapping[str, ObjectMachine]"
     name: str
@@ -81,7 +94,7 @@ class ObjectMachine(RunsRounds):
         """The parts of the last load that this server has received as the leader."""
         self._pending_reported: set[str] = set()
         self._later_answers: Iterator[bytes] = iter(())
-        """Those of the last effect. The rest of its frame takes all of them."""
+        """The remaining answers in the last applied effect. Each following SHARED call of its frame takes one."""
 
     @property
     def exists(self) -> bool:
@@ -104,7 +117,7 @@ class ObjectMachine(RunsRounds):
 
     @property
     def parts(self) -> list[EffectPart]:
-        """The first parts of a large effect or form."""
+        """The parts of a large effect or form that the log has delivered so far, until the last one arrives."""
         return self.stored.parts
 
     # ---- calls ---------------------------------------------------------------------------------------------
@@ -194,7 +207,10 @@ class ObjectMachine(RunsRounds):
         return None not in [self.apply_if_fresh(self._whole(each), at) for each in effects]
 
     def apply_if_fresh(self, conditional: bytes, at: Position) -> bytes | None:
-        """Applies an effect from the log, and returns its answer. None: it is stale or missing."""
+        """Applies a logged effect if it was computed from the current state version and time. Returns its answer.
+
+        Returns None, and changes nothing, if the effect is stale or missing.
+        """
         if conditional == SHARED:
             return next(self._later_answers, None)
         stored = self.stored
@@ -214,7 +230,10 @@ class ObjectMachine(RunsRounds):
         return answer
 
     def follow(self, conditionals: Iterable[bytes]) -> None:
-        """Applies effects to the executor's copy, which gets no notices and counts down no timers."""
+        """Brings the executor's copy up to date with effects that the server has applied.
+
+        The copy does not see the log, so it takes the time from each effect. It never starts timers.
+        """
         for conditional in conditionals:
             _, self.stored.journal.time_ms, _, _ = DECODE_CONDITIONAL(conditional)
             self.apply_if_fresh(conditional, Position(0, 0))
@@ -223,9 +242,13 @@ class ObjectMachine(RunsRounds):
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
     ) -> tuple[bytes, int]:
-        """Runs a call or a timer at ``time_ms``. Returns its encoded effect, which sets ``version``, and the Outcome.
+        """Runs a call or a timer at the cluster time ``time_ms``. Returns its effect for the log, and its Outcome.
 
-        A call that needs code or state that some servers lack is refused. Such a timer, or one not due, has no effect.
+        The changes stay in place until the caller undoes the round. ``version`` is the state version after the effect.
+        See :meth:`record` for ``seed`` and ``stopped``.
+
+        A call that needs something that other servers lack gets a refusal as its answer. A timer that cannot run, or is
+        not due, gets an empty effect.
         """
         stored = self.stored
         journal, base = stored.journal, stored.state_version
@@ -322,7 +345,7 @@ class ObjectMachine(RunsRounds):
         return f"{self.local.name}.{method[:100].decode(errors='replace')}"
 
     def _name_of(self, _call: bytes | Timeout) -> str:
-        """Returns the name in its folder of the object that a call or a running timer is for."""
+        """Returns the name of the call's object within its folder. A single object has the empty name."""
         return ""
 
     def _split_name(self, call: bytes) -> tuple[str, bytes]:
@@ -368,7 +391,11 @@ class ObjectMachine(RunsRounds):
         self._patch_or_undo(rest, self.begin(), self._stops_server)
 
     def _patch_or_undo(self, effect: Effect, mark: int, is_fatal: Callable[[BaseException], bool]) -> str:
-        """Applies an effect. If that raises, undoes the changes since ``mark``, and returns the exception's name."""
+        """Applies an effect, and returns an empty string if that succeeds.
+
+        After an exception, undoes the changes since ``mark`` and returns the name of the exception's class. Exceptions
+        for which ``is_fatal`` is true propagate.
+        """
         cause = ""
         while True:
             try:
@@ -385,13 +412,20 @@ class ObjectMachine(RunsRounds):
                 cause = cause or type(error).__name__
 
     def _stops_server(self, error: BaseException) -> bool:
-        """Whether an effect has failed for lack of memory, or perhaps because of a class that is being deployed."""
+        """Whether an error in applying an effect must stop this server, instead of quarantining the object.
+
+        The server stops if it is out of memory, or if the cause may be that its class differs from the logged form. A
+        missing key or time zone is not blamed on the class, unless the class lacks an enum member.
+        """
         if isinstance(error, MemoryError) or self.stored.rules.lacking_members:
             return True
         return not (self.stored.rules.is_own or isinstance(error, LookupError | MissingZone))
 
     def apply_missed(self) -> list[str]:
-        """Applies the effects that quarantined objects lack, as far as they fit. Returns the objects that took all."""
+        """Retries the effects that each quarantined object has missed, in order, until one fails.
+
+        Returns the names of the objects that have caught up completely. They stay in quarantine.
+        """
         missed = self.stored.quarantine.missed.items()
         return [name for name, effects in missed if all(self._try_patches(name, each) for each in effects)]
 
@@ -413,6 +447,7 @@ class ObjectMachine(RunsRounds):
         )
 
     def _patch(self, effect: Effect) -> None:
+        """Applies an effect's changes, except those to attributes that this class lacks. Clears the caches."""
         lacking = self.stored.form.lacking
         patches = _without(lacking, effect.patches) if lacking else effect.patches
         apply_patches(vars(self.object), self.stored.rules.shapes, patches)
@@ -429,7 +464,10 @@ class ObjectMachine(RunsRounds):
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
     def _latest_document(self, name: str) -> dict[str, Any] | None:
-        """Includes the missed effects that fit now. A copy takes them, because only the log may change the state."""
+        """Returns the dump of an object. For a quarantined one, it includes the missed effects that can now be applied.
+
+        They are applied to a temporary copy, because only the log may change the real state.
+        """
         if not any(name in ("", each) for each in self.stored.quarantine.missed):
             return self.document(name)
         copy = type(self)(type(self.object)())
@@ -439,6 +477,7 @@ class ObjectMachine(RunsRounds):
         return copy.document(name)
 
     def document(self, _name: str) -> dict[str, Any] | None:
+        """Returns the object's state as plain JSON. Only a folder uses the name."""
         return state_to_json(self.stored.rules, self.object)
 
     def _run_operation(self, name: str, call: bytes) -> Effect:
@@ -464,6 +503,7 @@ class ObjectMachine(RunsRounds):
         return msgspec.structs.replace(self._effect(RETURNED), replaces=True)
 
     def _delete(self, _name: str) -> Effect:
+        """Returns the effect that deletes the whole object. Nothing changes until that effect is applied."""
         return Effect(RETURNED, [], [], clears=True)
 
     def timer_count(self) -> int:
@@ -511,7 +551,7 @@ class ObjectMachine(RunsRounds):
     # ---- forms ---------------------------------------------------------------------------------------------
 
     def is_own_form(self, number: int) -> bool:
-        """Whether a hash of a form is that of this class, as any release computes it."""
+        """Whether ``number`` is the hash of this class's form, as this release or an earlier one computes it."""
         local = self.local
         return number == local.form.number or any(each.number == number for each in local.earlier_forms())
 
@@ -590,7 +630,7 @@ class ObjectMachine(RunsRounds):
         return scheduled
 
     def _arming(self, timer: int) -> int:
-        """Returns the number of the last start of a timer. Only leases are restarted."""
+        """Returns the number that identifies a timer's latest start: a lease's last renewal, or else the timer's ID."""
         restarts: dict[int, int] = self._owner(timer)[LEASES]
         return restarts.get(timer, timer)
 
@@ -618,7 +658,11 @@ class ObjectMachine(RunsRounds):
         return self.is_armed(timer) and timeout.armed == self._arming(timer) and not self._is_early(timer)
 
     def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
-        """Removes a timer and executes its call. Returns the Outcome."""
+        """Removes a timer and executes its call. Returns the Outcome as one byte.
+
+        If ``stopped`` gives a reason, the timer fails without running. Raises NotAgreed, and keeps the timer, if this
+        class cannot run its call.
+        """
         if self.stored.form.has_effects and not stopped:
             self.stored.rules.method_for_timer(self._scheduled(timer).call)  # or the timer stays pending
         call = self._end_timer(timer)
@@ -638,11 +682,15 @@ class ObjectMachine(RunsRounds):
         )
 
     def _is_early(self, timer: int) -> bool:
-        """Whether the cluster's time is before that of a timer, because the entry with the time was lost."""
+        """Whether a timer is set for a time that the cluster's clock has not reached.
+
+        Its timeout can still arrive, if the log entry that advanced the clock was lost.
+        """
         due = self._scheduled(timer).due
         return isinstance(due, datetime) and self.stored.journal.time_ms < _in_ms(due)
 
     def _end_timer(self, timer: int) -> bytes:
+        """Removes a timer from the state, and returns its encoded call."""
         journal = self.stored.journal
         mark = journal.begin_from_log()
         scheduled: Scheduled = vars(self.object)[TIMERS][timer]

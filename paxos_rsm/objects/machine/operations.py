@@ -31,6 +31,7 @@ class FolderDump:
 
 
 def load_calls(text: str) -> Iterator[bytes]:
+    """Compresses a JSON dump, and yields the calls that upload it: any number of PART, and then one LOAD."""
     data = zlib.compress(text.encode())
     for index, at in enumerate(range(0, len(data), UPLOAD_PART_BYTES)):
         end = at + UPLOAD_PART_BYTES
@@ -38,7 +39,10 @@ def load_calls(text: str) -> Iterator[bytes]:
 
 
 def collected(call: bytes, upload: list[bytes]) -> bytes:
-    """Adds the part in a call to ``upload``. Returns the call for the executor, where LOAD has all parts."""
+    """Stores the piece of a dump that a PART or LOAD call carries in ``upload``. Returns the call for the executor.
+
+    A PART is returned without its data, and a LOAD with the data of all pieces. Any other call is unchanged.
+    """
     if not call.startswith((PART, LOAD)):
         return call
     data = call.partition(b"\0")[2]

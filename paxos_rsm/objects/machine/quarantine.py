@@ -10,8 +10,11 @@ from paxos_rsm.objects.state.journal import Journal
 class Quarantine:
     """The quarantined objects, by their names in a folder. A single object has the empty name.
 
-    A quarantined object follows the logged versions and answers, but keeps its last whole state. Changes go through the
-    journal, because the transaction of an effect may still fail.
+    An effect that cannot be applied would otherwise stop every server, and again at each restart. A quarantined object
+    keeps its last consistent state, and new calls fail until an operator loads or deletes it. Effects that are already
+    in the log still advance its version and deliver their answers.
+
+    Changes go through the journal, because the transaction of an effect may still fail.
     """
 
     def __init__(self) -> None:
@@ -32,7 +35,10 @@ class Quarantine:
         journal.assign(self, "missed", _all_but(name, self.missed))
 
     def keep_missed(self, name: str, patches: list[Patch], journal: Journal) -> None:
-        """Keeps the patches of an effect, unless the object has lost earlier ones."""
+        """Saves the patches that a quarantined object could not apply, for a later retry.
+
+        Does nothing if its earlier patches were discarded, because the sequence would then have a gap.
+        """
         if patches and name in self.missed:
             journal.record(self.missed[name].pop)
             self.missed[name].append(patches)

@@ -50,7 +50,11 @@ class CallCounts:
 
 
 class RunsRounds(ABC):
-    """The base of the state machines with objects."""
+    """The base of the state machines with objects. It connects the leader's waiting commands to the executor.
+
+    A round yields effects for a prefix of the work, in order, and leaves the state unchanged. A large effect is logged
+    in parts, and applies only if all of them arrive in order.
+    """
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
@@ -67,7 +71,10 @@ class RunsRounds(ABC):
 
     @abstractmethod
     def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
-        """Yields the jobs of the first items, at least one, until the round must end. None: no effect is needed."""
+        """Yields the executor's job for each item of ``work``, or None for an item that needs no effect.
+
+        It may stop early to end the round, but covers at least the first item.
+        """
 
     @property
     def snapshot_wanted(self) -> int:
@@ -75,7 +82,11 @@ class RunsRounds(ABC):
         return max(machine.changed_form_at for machine in self.objects.values())
 
     def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
-        """Starts the executor. ``done`` gets an effect for each finished item, and the first parts of a large one."""
+        """Starts to compute the effects for a prefix of ``work``, and calls ``done(effects, parts)`` at the end.
+
+        ``effects`` has one entry for each finished item, which is empty if the item needs no effect. An effect above
+        ``start.bytes_max`` is split. Its last part is in ``effects``, and the earlier ones are in ``parts``.
+        """
         jobs: list[tuple[int, Job]] = []
         planned = 0
         for job in self._jobs_of(work):
@@ -144,7 +155,10 @@ class RunsRounds(ABC):
                     machine.parts.append(part)
 
     def _whole(self, effect: bytes) -> bytes:
-        """Returns a complete effect as it is, and joins a last part with the earlier ones. Empty if one is missing."""
+        """Reassembles an effect that was logged in parts, given its last part. Returns any other effect unchanged.
+
+        Returns empty bytes if an earlier part is missing.
+        """
         if not effect.startswith(PART):
             return effect
         last = DECODE_PART(effect[1:])
@@ -162,6 +176,7 @@ def join(earlier: list[EffectPart], last: EffectPart) -> bytes:
 
 
 def _follows(part: EffectPart, earlier: Sequence[EffectPart]) -> bool:
+    """Whether ``part`` is the next part of the same effect or form as the ``earlier`` ones."""
     return len(earlier) == part.index and earlier[0].round == part.round
 
 

@@ -37,7 +37,11 @@ log = logging.getLogger(__name__)
 
 
 class ObjectSnapshots:
-    """The snapshots of one object."""
+    """Writes and restores the snapshots of one object.
+
+    A snapshot shows the state at its start, although commands continue while it is written. It has only the attributes
+    of the logged form, so that servers with another version of the class can read it.
+    """
 
     def __init__(self, stored: StoredObject) -> None:
         self._stored = stored

@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 def warn_of_unstored_attributes(replicated: Any) -> None:
-    """Names the attributes of a new object and of its record classes whose changes do not reach the state."""
+    """Warns of mutable attributes of a new object, or of its record classes, whose changes would not be replicated."""
     definition = definition_of(type(replicated))
     try:
         check_copies(vars(replicated), definition.shapes)
@@ -37,6 +37,7 @@ def warn_of_unstored_attributes(replicated: Any) -> None:
 
 
 def _can_change(value: Any) -> bool:
+    """Whether a value looks like mutable data, rather than code or a constant."""
     cls: Any = type(value)
     is_code = callable(value) or hasattr(cls, "__get__") or isinstance(value, Enum | logging.Logger)
     if is_code or cls.__module__.startswith("paxos_rsm.") or is_frozen(cls):
@@ -46,7 +47,10 @@ def _can_change(value: Any) -> bool:
 
 
 def warn_of_shared_values(template: Any, folder: str) -> None:
-    """Names the attributes whose initial value differs each time. The objects of a folder copy that of the template."""
+    """Warns of attributes that ``__init__`` sets to a different value each time, such as a random ID.
+
+    A folder copies its new objects from one ``template``, so they would all get the same value.
+    """
     cls: Any = type(template)
     shapes = definition_of(cls).shapes
     constant = {name: shape.parts(vars(template)[name]) for name, shape in shapes.items()}

@@ -31,9 +31,14 @@ FORMED = 1 << 31
 
 
 class StoredObject:
-    """The values of an object, with their journal. The state has only the attributes and fields of the logged form.
+    """The replicated state of an object: its values, their journal, and the logged form that describes them.
 
-    The form also decides the rules by which values are stored and commands run (``rules.py``).
+    Invariants:
+
+    1. The values are stored with the types of the logged form, even if this server's class declares wider ones.
+       :meth:`begin_form` converts them at the same log position on every server.
+    2. ``state_version`` identifies the last applied effect or form, so that stale effects can be recognized.
+    3. ``object`` stays the same instance, even across a restore, because an embedding program may refer to it.
     """
 
     def __init__(self, replicated: Replicated, local: LocalClass) -> None:
@@ -162,7 +167,10 @@ class StoredObject:
             )
 
     def unreadable(self, attributes: Iterable[str]) -> str:
-        """Returns an attribute with a value that cannot be converted to the class's own type, or an empty string."""
+        """Returns the first of ``attributes`` whose stored value does not fit the type in this server's class.
+
+        Returns an empty string if all fit. No value is changed.
+        """
 
         def tried(name: str, value: Any) -> Any:
             retry_on_overflow(

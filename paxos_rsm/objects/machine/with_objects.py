@@ -60,7 +60,12 @@ DECODE_EFFECTS = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 class StoreWithObjects(KeyValueMachine, RunsRounds):
-    """A KeyValueMachine with objects, by name."""
+    """The key-value store and named objects as one state machine, so that a transaction can change both.
+
+    It routes each command, query and timer to the store or to one :class:`ObjectMachine`. The leader only predicts
+    permissions and conditions. Every server checks them again when it applies an effect, and a transaction changes
+    either the store and all its objects, or none of them.
+    """
 
     objects: Mapping[str, ObjectMachine]
 
@@ -118,7 +123,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     def _call(
         self, command: bytes, effect: bytes | None, at: Position, caller: Caller | None
     ) -> bytes | None:
-        """Returns the answer to a call. None: its effect is stale."""
+        """Checks and applies one call of an object, and returns its answer. Returns None if its effect is stale."""
         _, machine, call = self._resolve(command)
         if isinstance(machine, bytes):
             return machine
@@ -170,7 +175,11 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         return b"" if error is None else refusal(error.message)
 
     def _transaction(self, data: bytes) -> tuple[bytes, Txn, list[bytes]] | bytes:
-        """Returns the encoded and the decoded transaction of the store, and the calls. Or returns a refusal."""
+        """Parses a transaction that contains calls of objects.
+
+        Returns ``(encoded store transaction, decoded store transaction, calls)``, or an encoded refusal if it is
+        invalid.
+        """
         try:
             txn, calls = msgspec.msgpack.decode(data, type=tuple[bytes, list[bytes]])
         except msgspec.DecodeError as error:
@@ -238,14 +247,21 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         return owned is not None and owned[0].needs_effect(owned[1])
 
     def _object_timeout(self, timeout: Timeout) -> tuple[ObjectMachine, Timeout] | None:
-        """Returns the timer's object, and the timeout with the object's number for the timer. None: a store lease."""
+        """Returns the object that owns a timer, and the timeout translated to that object's timer numbers.
+
+        Returns None if the timeout is for a lease of the store.
+        """
         if not self._is_reserved(timeout.timer) and super().is_armed(timeout.timer):
             return None
         owner = None if timeout.armed & ENDS_LEASE else self._owner_of(timeout.timer)
         return owner and (owner[0], Timeout(owner[1], timeout.armed & ~ENDS_OBJECT_TIMER))
 
     def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
-        """Predicts permissions and conditions from the applied state, as far as ``forecast.py`` allows."""
+        """Yields the executor's job for each item of ``work``, or None for an item that needs no effect.
+
+        A transaction's calls should run only if it will succeed, which this method predicts from the applied state. It
+        ends the round where that prediction becomes unreliable; see ``forecast.py``.
+        """
         forecast, has_transaction = Forecast(self._store), False
         for item, caller, repeats in work:
             if repeats and has_transaction:
@@ -388,7 +404,10 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         ]
 
     def strict_notices(self) -> Sequence[BeginStrict]:
-        """Returns the notices that begin the strict rules. One for an object that some members lack would stop them."""
+        """Returns the notices that switch objects with old logs to the strict rules.
+
+        It skips objects that some members lack, because the notice would stop those members.
+        """
         existing = self._existing().items()
         return [each for name, machine in existing for each in machine.strict_notices(_timer_base(name))]
 
@@ -407,12 +426,15 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     # ---- the whole state -----------------------------------------------------------------------------------
 
     def snapshot(self) -> Slices:
-        """See KeyValueMachine. The objects come first."""
+        """Returns the state as of this call, in parts: first the objects, and then the store."""
         store = super().snapshot()
         return Slices(chain(self.objects_snapshot(), store), store.close)
 
     def objects_snapshot(self) -> Iterator[bytes]:
-        """See KeyValueMachine. Each object comes in parts after their length. A deleted one has no parts."""
+        """Returns the objects' section of a snapshot, which is empty without objects.
+
+        A deleted one has only its name.
+        """
         parts = {
             name: machine.snapshot() if machine.exists or machine.parts else ()
             for name, machine in self.objects.items()
@@ -454,6 +476,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
 
 
 def _is_operation(request: bytes) -> bool:
+    """Whether a request dumps, loads or deletes an object, instead of calling one of its methods."""
     return request.startswith(OPERATION, request.find(b"\0", 1) + 1)
 
 
@@ -463,7 +486,10 @@ def _timer_base(name: str) -> int:
 
 
 def _packed(objects: Mapping[str, Iterable[bytes]]) -> Iterator[bytes]:
-    """Yields the snapshots of objects: each name and part after its length. A zero length ends each list."""
+    """Yields the objects' section of a snapshot: a marker, and then each object's name and parts.
+
+    Each name and part is prefixed with its length. A zero length ends each object, and another one ends the section.
+    """
     yield MAGIC_OBJECTS
     for name, parts in objects.items():
         for part in chain([name.encode()], parts):

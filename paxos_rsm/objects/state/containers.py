@@ -74,7 +74,11 @@ class StateNode:
 
 
 class Tracked(StateNode):
-    """Common part of the collections. Subclasses call :meth:`_record` and ``Journal.note`` for each change."""
+    """The base of the collections in an object's state. It wraps a built-in collection, ``content``.
+
+    Invariant: a subclass calls :meth:`_record` before each change, so that a failed command can be undone and a running
+    snapshot still sees the old content. It also calls ``Journal.note``, so that the effect contains the change.
+    """
 
     __slots__ = ("_journal", "content", "last_view", "variant")
     __hash__ = None  # type: ignore[assignment]
@@ -143,7 +147,10 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         """Number of keys that were taken out of ``content`` during commands."""
 
     def stored_key(self, key: Any) -> Any:
-        """Returns the key of the entry that storing ``key`` would replace. Returns ``key`` if there is none."""
+        """Returns the existing key that ``key`` stands for, or ``key`` itself if there is none.
+
+        Storing converts a key to the declared type, such as a string to a UUID. A lookup must do the same to find it.
+        """
         if type(key) is self.key_shape.exact or not self._journal.converts_keys:
             return key
         try:
@@ -199,7 +206,10 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
             self.content[key] = value
 
     def _add(self, key: Any, value: Any, old: Any, is_applied: bool = False) -> None:
-        """Adds a key at the end. ``old`` is its entry in ``content``: MISSING, or GONE if this command deleted it."""
+        """Adds a key at the end. ``old`` is its entry in ``content``: MISSING, or GONE if this command deleted it.
+
+        ``value`` is already validated. ``is_applied`` means that the key comes from an effect, not from a command.
+        """
         if self._journal.converts_keys:
             # Storing may convert the key into an existing one. Effects need that undone exactly; old logs do not.
             key = key if key in self._pending else self.key_shape.store(key, self._journal)

@@ -75,7 +75,11 @@ _ENCODE_RUNNING = encoder_of(_RunningView(0, {}))
 
 
 class PatchWriter:
-    """Turns the notes of the command that has just ended into patches."""
+    """Turns the notes of the command that has just ended into patches.
+
+    Invariant: applying the patches to the state before the command gives the state after it, including the order of
+    dicts and sets.
+    """
 
     def __init__(self, state: dict[str, Any], shapes: Mapping[str, Shape]) -> None:
         self._state = state
@@ -144,7 +148,7 @@ class PatchWriter:
         return steps
 
     def _encode_value(self, shape: Any, value: Any) -> bytes:
-        """Encodes a stored value. A container in it then needs no patch, so its id goes to ``_written``."""
+        """Encodes a stored value. A container is encoded whole, so it is marked as needing no separate patch."""
         if shape is ANYTHING:  # the values behind the elements of a set
             return b""
         if type(value) in SCALARS and shape.to_encode is None:
@@ -170,7 +174,10 @@ class PatchWriter:
 
 
 def _net_changes(notes: Iterable[Note]) -> list[Note]:
-    """Returns at most one deletion and then one value for each key of a dict. New keys stay in their order."""
+    """Reduces a dict's changes to at most one deletion and one final value for each key.
+
+    All deletions come first, and new keys keep their order, so the result builds the same dict.
+    """
     deleted: dict[Any, Note] = {}
     values: dict[Any, Note] = {}
     for note in notes:

@@ -77,6 +77,7 @@ class View:
         self._replaced: dict[int, Any] = {}
 
     def keep(self, container: Journaled, content: Any) -> None:
+        """Saves a container's ``content`` as of this view, because the container is about to change."""
         self._replaced[id(container)] = content
 
     def content(self, container: Journaled) -> Any:
@@ -85,7 +86,18 @@ class View:
 
 
 class Journal:
-    """The undo log of one object's running command, and the context in which that command runs."""
+    """The undo log of one object's running command, and the context in which that command runs.
+
+    Commands change the state in place, because copying it for each command would be too slow. The journal makes them
+    atomic, and lets the executor undo a round that the log has not decided yet. The objects of a folder share one.
+
+    Invariants:
+
+    1. Each change first appends its undo to ``changes``. :meth:`end` runs the undos in reverse order.
+    2. Between commands, ``changes`` refuses to grow, so a query cannot change the state.
+    3. Undoing a change also removes it from ``notes``, so an effect contains only the changes that remain.
+    4. A :class:`View` gets a copy of a container's content before that content changes.
+    """
 
     __slots__ = (  # every command reads them, and slots are faster
         *("changes", "unsettled", "notes", "nested", "loans", "saved", "stored_collections", "armed"),
@@ -147,16 +159,22 @@ class Journal:
 
     @property
     def converts_keys(self) -> bool:
-        """Whether a lookup converts a key that it cannot find. Replays and initial values keep their results."""
+        """Whether a dict lookup that misses should retry with the key converted to the declared type.
+
+        It is false in constructors and in commands from old logs, whose results must stay as they were.
+        """
         return self.notes is not None or self.changes is READ_ONLY or self.is_used_locally
 
     @property
     def is_new_command(self) -> bool:
-        """Whether a command runs that may still be refused, unlike a constructor or a command of an old log."""
+        """Whether a command is running for the first time, in the executor or outside a server.
+
+        Only such a command is subject to newer checks. Constructors and commands from old logs must behave as before.
+        """
         return self.notes is not None or (self.nested > 0 and not self.is_locked)
 
     def store_like(self, other: "Journal") -> None:
-        """Lets this scratch journal store values in the edition of an object's journal."""
+        """Copies the edition of ``other``, so that values stored with this temporary journal follow the same rules."""
         self.edition = other.edition
 
     def record(self, undo: Callable[..., object], *arguments: Any) -> None:
@@ -177,7 +195,10 @@ class Journal:
             notes.append(Note(target, mutation, key, value, old))
 
     def begin_notes(self) -> None:
-        """Starts to record the effect of a command, under the strict rules. An undo also restores the journal."""
+        """Starts to collect a command's changes in ``notes``, from which its effect is built.
+
+        It also turns on ``is_strict``, and resets the new timers and the random generator. An undo restores these.
+        """
         before = self.at, self.checksum, self.armed, self.is_strict, self._random
         self.changes.append((self._reset_context, before))
         self.notes, self.armed, self.is_strict, self._random = [], [], True, None
@@ -186,7 +207,10 @@ class Journal:
         self.at, self.checksum, self.armed, self.is_strict, self._random = values
 
     def copy_for_views(self, container: Journaled) -> None:
-        """Gives newer views a copy of a container's content. Call it before changing the container."""
+        """Saves a container's content for the snapshots that began since its last change.
+
+        Call it before changing it.
+        """
         if views := [view for view in self._views if view.number > container.last_view]:
             content = container.content.copy()
             for view in views:
@@ -198,7 +222,11 @@ class Journal:
         self.unsettled.append(settle)
 
     def note_stored(self, name: str, collection: Any, declared: type | None = None) -> None:
-        """Remembers a collection that the state copies, to detect later changes. ``declared``: its annotated class."""
+        """Remembers a collection that is being copied into the attribute ``name``.
+
+        A later change of the original would be lost, so the end of the command checks for one. This covers built-in
+        collections, and those of exactly the ``declared`` class.
+        """
         if type(collection) in PLAIN or type(collection) is declared:
             self.record(self.stored_collections.forget, id(collection))
             if self.is_locked and not self.stored_collections:
@@ -206,7 +234,10 @@ class Journal:
             self.stored_collections.add(name, collection)
 
     def lock(self) -> None:
-        """Lets only the log start commands from now on."""
+        """Ends the construction of an object on a server.
+
+        From now on, only :meth:`begin_from_log` makes it writable.
+        """
         self.stored_collections.log_changes()
         self.end(-1)
         self.is_locked, self.is_used_locally = True, False

@@ -41,20 +41,30 @@ class CellCodec(Protocol):
     """Whether every change of a record shows in its ``__dict__``."""
 
     def encode(self, record: Any, seen: dict[int, Any], keeps_meaning: bool = False, /) -> bytes:
-        """Raises TypeError if a record cannot be stored, or has a mutable part whose id is in ``seen``."""
+        """Encodes a record, and adds its mutable parts to ``seen``, by id.
+
+        Raises TypeError if the record cannot be stored, or if one of these parts was already in ``seen``.
+        """
 
     def compared(self, record: Any) -> bytes:
         """Encodes a record without the entries that reading a defaultdict adds."""
 
     def accepted(self, content: msgspec.Raw, before: msgspec.Raw, journal: Journal) -> msgspec.Raw:
-        """Returns changed content as the state keeps it. Raises TypeError if it violates a constraint."""
+        """Validates a cell's new ``content``, which replaces ``before``, and returns the bytes to store.
+
+        Raises TypeError if it violates a constraint.
+        """
 
     def shown(self, content: msgspec.Raw) -> msgspec.Raw:
-        """Returns content as snapshots and effects have it."""
+        """Returns a cell's stored bytes in the encoding for snapshots and effects."""
 
 
 class Cell(StateNode):
-    """An encoded mutable record in the state. Snapshots treat it like a container (see ``Journaled``)."""
+    """An encoded mutable record in the state. Snapshots treat it like a container (see ``Journaled``).
+
+    Users' code gets only a decoded copy, so the record's class needs no hooks that track changes. ``content`` changes
+    only through :meth:`write`, which the journal can undo.
+    """
 
     __slots__ = ("_codec", "_journal", "content", "last_view")
 
@@ -166,6 +176,7 @@ def store_loans(state: dict[str, Any], attributes: Iterable[str]) -> None:
 
 
 def _encoded(cells: Iterable[Cell], journal: Journal) -> list[tuple[Cell, msgspec.Raw]]:
+    """Encodes the lent record of each cell. Raises TypeError if one is invalid, or if two share a mutable part."""
     seen = journal.stored_collections.by_id()  # The state has copies, so no record may share them.
     contents = []
     for cell in cells:
@@ -202,7 +213,10 @@ def with_loans(
 
 
 def _has_changed_any(journal: Journal) -> bool:
-    """Whether a query has changed a record. It encodes only those whose fields do not show that they are unchanged."""
+    """Whether the running query has changed a record that it has read.
+
+    Encoding is slow, so a flat record is first compared with the copy of its fields that was made when it was lent.
+    """
     fields = journal.lent_fields or {}
     unsure = [
         cell
@@ -213,9 +227,10 @@ def _has_changed_any(journal: Journal) -> bool:
 
 
 def save_records(journal: Journal, stack: list[Any]) -> None:
-    """Records how to restore values in place if a nested command fails, because the calling command may hold them.
+    """Records how to restore the values in ``stack``, and everything inside them, if a nested command fails.
 
-    It empties ``stack``. A nested command saves only the records that it reads or gets as arguments, each of them once.
+    The calling command may still refer to these objects, so they are restored in place. A nested command saves only the
+    records that it reads or gets as arguments, each of them once. The function empties ``stack``.
     """
     while stack:
         value = stack.pop()

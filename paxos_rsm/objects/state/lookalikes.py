@@ -305,7 +305,10 @@ for _name, _method in vars(Counter).items():
 
 
 def _with_stored_keys(other: Any, stored_key: Callable[[Any], Any]) -> Any:
-    """Returns an operand in which each key that a lookup would convert is the stored one."""
+    """Returns the operand ``other`` of a set or Counter operation, with each key mapped through ``stored_key``.
+
+    For example, the text of a UUID then matches the stored UUID, as it does in a lookup.
+    """
     if not isinstance(other, Collection):
         return map(stored_key, other) if isinstance(other, Iterator) else other
     if all(stored_key(each) is each for each in other):
@@ -320,7 +323,10 @@ def _with_stored_keys(other: Any, stored_key: Callable[[Any], Any]) -> Any:
 
 
 def _convert_operands(cls: type, stored_key_of: Callable[[Any], Any], *names: str) -> None:
-    """Makes the methods that compare whole collections find the same keys as a lookup."""
+    """Wraps the operators of ``cls``, and its methods ``names``, so that they convert their operands' keys.
+
+    Then ``a & b`` agrees with ``key in a``. ``stored_key_of(instance)`` returns the function that converts a key.
+    """
 
     def converting(method: Any) -> Any:
         return lambda self, *others: method(

@@ -58,7 +58,11 @@ VARIED: Any = Varied
 
 
 class Shape(ABC):
-    """A declared type."""
+    """Stores the values of one declared type in an object's state, and reads them from snapshots and effects.
+
+    Invariant: a value from :meth:`store` equals the value that another server decodes from its encoding. So the leader,
+    its followers and a server that has restored a snapshot all have the same state.
+    """
 
     layout: Any
     """The type in snapshots. A dict is a list of pairs, to keep its order. A record stays ``Raw`` for :meth:`load`."""
@@ -70,12 +74,12 @@ class Shape(ABC):
     inner: "Shape | None" = None
     """The shape of the values in a dict, list or deque."""
     to_encode: Callable[[Any], Any] | None = None
-    """Makes a value that msgspec can encode. None: the values of this type are such."""
+    """Converts a stored value to one that msgspec can encode. None if no conversion is needed."""
     decode_hook: Any = None
 
     @cached_property
     def decoder(self) -> msgspec.msgpack.Decoder[Any]:
-        """The decoder of what :func:`pieces` yields."""
+        """The decoder for one snapshot part. A value that is not a collection is wrapped in a one-element list."""
         content = self.layout if self.is_collection else LIST[self.layout]
         return msgspec.msgpack.Decoder(content, dec_hook=self.decode_hook)
 
@@ -123,7 +127,10 @@ class Shape(ABC):
         return self.store(key, Journal())
 
     def adopt(self, value: Any, _old: "Shape", journal: Journal) -> Any:
-        """Returns a copy of a value that another shape has stored, because the form has changed. Keeps the original."""
+        """Converts a value that another shape has stored to this shape, when a deployment changes the declared type.
+
+        The original is unchanged, and constraints are not checked.
+        """
         scratch = Journal()
         scratch.checks_constraints = False
         return self.read(self.parts(self.store(_plain(value), scratch)), journal)
@@ -182,7 +189,11 @@ class _Value(Shape):
         return key if type(key) is node.dumps_as_is else node.load(UNPACK(PACK(node.dump(key, FOR_COMMAND))))
 
     def _as_base_class(self, value: Any, journal: Journal, error: WrongValue) -> bytes:
-        """Encodes an initial value with an unlisted subclass, and objects to it. Otherwise raises ``error``."""
+        """Retries a failed encoding, treating records of undeclared subclasses as their declared base class.
+
+        This is allowed only for an object's initial values, and is reported as a mistake in the class. In a command, it
+        raises ``error``, the original failure.
+        """
         if journal.is_locked or journal.nested or journal.definition is None:
             raise error
         data = PACK(self._node.dump(value, Writing(takes_subclasses=True)))
@@ -275,7 +286,7 @@ class CollectionShape(Shape):
         """Returns a new collection, and stores the elements of a value in it."""
 
     def _tracked(self, lookalike: Any, _journal: Journal) -> Any:
-        """Returns the class for a collection: a lookalike, or its lending subclass if the values are mutable."""
+        """Returns the class to instantiate: ``lookalike``, or its subclass in LENDERS for mutable records."""
         return LENDERS[lookalike.PLAIN] if isinstance(self.inner, CellShape) else lookalike
 
 
@@ -285,7 +296,11 @@ class DictShape(CollectionShape):
     def __init__(
         self, kind: type, name: str, key: Shape, value: Shape, value_class: Any, is_record: bool
     ) -> None:
-        """``kind`` is the declared class. ``value_class`` is the factory of a defaultdict that brings none."""
+        """``kind`` is the declared dict class, and ``name`` is the attribute, for messages.
+
+        ``value_class`` is the class of the values, and ``is_record`` says whether they are records. That class becomes
+        the default factory when a plain dict is stored where a defaultdict is declared.
+        """
         super().__init__(kind, name)
         self._key = key
         self.inner = self._value = value
@@ -313,7 +328,10 @@ class DictShape(CollectionShape):
         return self._declared
 
     def _variant_like(self, other: Any) -> Variant | None:
-        """Returns the variant of a dict of the state, with its default in the encoding of this shape."""
+        """Returns the variant (class and default value) for a copy of ``other``, a dict that is already in the state.
+
+        If ``other`` has another value type, its default is converted to this shape's.
+        """
         variant: Variant | None = other.variant
         old, scratch = other.value_shape, Journal()
         if variant is None or variant.default is None or old is self._value:
@@ -324,7 +342,11 @@ class DictShape(CollectionShape):
         return Variant(variant.kind, default=tuple(self._value.parts(default)))
 
     def _defaultdict_variant(self, factory: Any) -> Variant:
-        """Returns the variant of a defaultdict. A snapshot cannot contain a factory, so it has the constant result."""
+        """Returns the variant that describes a defaultdict with this ``factory``.
+
+        A snapshot cannot contain a function, so the variant has the factory's encoded result, or no default if that
+        result is not constant. If the factory is the values' mutable record class, ``default=()`` stands for it.
+        """
         if is_constant(factory):
             with suppress(TypeError, ValueError):  # it needs arguments, or its result could never be stored
                 shape = self._value
@@ -520,7 +542,7 @@ def shape_of(node: TypeNode, name: str, declared: Any = None) -> Shape:
 
 
 def _logged(node: TypeNode) -> TypeNode:
-    """Looks through a union that the log does not have yet."""
+    """Returns the type that the log has for ``node``: the original member if this class has widened it to a union."""
     return next(iter(node.parts.values())) if isinstance(node, UnionNode) and not node.is_logged else node
 
 
@@ -530,6 +552,7 @@ def _single_shape(node: TypeNode, name: str) -> Shape:
 
 
 def _key_shape(node: TypeNode, name: str) -> Shape:
+    """Returns the shape of dict keys or set elements. Raises TypeError if the type has a mutable part or ``Any``."""
     for part, where in node.walk(name):
         if part.can_change and isinstance(part, RecordNode):
             raise TypeError(

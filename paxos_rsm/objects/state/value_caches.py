@@ -16,7 +16,7 @@ FILLED: ContextVar[list[tuple[Any, str]] | None] = ContextVar("filled", default=
 
 
 def without_filling(function: Callable[[], T]) -> T:
-    """Calls a function, and then empties the cached properties of values that it has filled."""
+    """Returns ``function()``, and clears any cached property that it has computed on a value of the state."""
     filled: list[tuple[Any, str]] = []
     token = FILLED.set(filled)
     try:
