@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from paxos_rsm.testing import PortHolder
+from paxos_rsm.testing import PortHolder, simulate
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
@@ -28,7 +28,8 @@ def reader(tmp_path, monkeypatch):
 
 def test_the_pages_in_their_order(reader):
     reader.read("README.md")
-    reader.read("docs/start/tutorial.md")
+    assert "ticket 1 for alice" in reader.printed
+    reader.read("docs/start/tutorial.md", end="## 6.")
     eventually(lambda: "HELLO" in reader.type("paxos-rsm get done/1"), "result of the worker")
     reader.read("docs/build/client.md")
     reader.read("docs/build/watches.md")
@@ -40,7 +41,51 @@ def test_the_pages_in_their_order(reader):
     reader.read("docs/build/ready-made-objects.md")
     assert reader.type("paxos-rsm call outbox size").strip() == "0"
     reader.read("docs/build/changing-a-class.md")
-    reader.read("docs/build/state-machines.md")
+    reader.read("docs/build/state-machines.md", end="## Rules")
+
+
+def test_the_tutorial_ends_with_a_state_machine(reader):
+    reader.read("docs/start/tutorial.md", begin="## 6.")
+    assert reader.printed.split() == ["5", "7"]
+
+
+def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
+    page = "docs/build/state-machines.md"
+    reader.read(page, begin="## From a test", end="### Start")
+    script, starts, filling, upgrade, expiring = blocks(page, begin="### Start", end="### Backups")
+
+    def wait_for_all():
+        for port in range(reader.port, reader.port + 6, 2):
+            with Client(f"127.0.0.1:{port}", timeout_s=60) as client:
+                client.query(b"select 1")
+
+    def stop(member):
+        member.send_signal(signal.SIGINT)
+        assert member.wait() == 0
+
+    (reader.folder / script.file).write_text(reader.here(script.text))
+    members = {line: reader.start(f"exec {line}")[0] for line in typed(reader.here(starts.text))}
+    wait_for_all()
+    assert reader.type(*typed(reader.here(filling.text))) == re.sub(r"(?m)^\$ .*\n", "", filling.text)
+
+    (reader.folder / upgrade.file).write_text(upgrade.text)
+    for line, member in members.items():
+        assert "syntax error" in reader.type("paxos-rsm submit expire")
+        stop(member)
+        members[line], _ = reader.start(f"exec {line}")
+        wait_for_all()
+    output = eventually(lambda: re.match('{"rows.*', reader.type(*typed(expiring.text))), "version 2")
+    assert output[0] in expiring.text
+
+    reader.read(page, begin="### Backups", end="## Embed")
+    for member in members.values():
+        stop(member)
+    program, tally = blocks(page, begin="## Embed")
+    (reader.folder / "embedded.py").write_text(reader.here(program.text))
+    assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
+
+    exec(tally.text, names := {})
+    simulate(names["Tally"], lambda rnd: rnd.randbytes(1), seeds=1, events=200, hash_seeds=())
 
 
 def test_the_command_line_prints_what_its_page_shows(reader):
