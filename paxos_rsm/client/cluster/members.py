@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
+from paxos_rsm.client.old_pickles import loads_old_pickles
 from paxos_rsm.client.transport.calls import Calls, ask_each, ask_one
 from paxos_rsm.client.transport.endpoints import endpoints_of_members
 from paxos_rsm.errors import InvalidArgument, Unavailable
@@ -47,6 +48,7 @@ Change: TypeAlias = Literal["MemberRemove", "MemberUpdate", "MemberPromote"]
 Changed: TypeAlias = pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse
 
 
+@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class Member:
     """A member, as recorded in the cluster's configuration."""
@@ -69,6 +71,7 @@ class Ballot:
     """Incarnation of the leader."""
 
 
+@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """The status that a member reports. If the member did not answer, ``error`` is set."""
@@ -117,6 +120,11 @@ class MemberStatus:
     cluster_marks: tuple[int, ...] = ()
     """Random numbers, of which the servers of one cluster share at least one. Empty in the same cases."""
 
+    @property
+    def waits_for_snapshot(self) -> bool:
+        """Whether the member has lost its snapshots, and has no state until another member sends one."""
+        return self.applied_slot < self.compacted_slot
+
 
 class Moved(NamedTuple):
     """A transfer of leadership: the member IDs of the old and the new leader, and the response."""
@@ -130,17 +138,17 @@ class Moved(NamedTuple):
 
 
 async def list_members(calls: Calls, timeout_s: float) -> list[Member]:
-    return members_of((await _list(calls, timeout_s)).members)
+    return members_of((await ask_member_list(calls, timeout_s)).members)
 
 
-async def _list(calls: Calls, timeout_s: float) -> pb.MemberListResponse:
+async def ask_member_list(calls: Calls, timeout_s: float) -> pb.MemberListResponse:
     request = pb.MemberListRequest(linearizable=True)
     return await calls.ask(path_of("Cluster/MemberList"), request, pb.MemberListResponse, timeout_s)
 
 
 async def member_names(calls: Calls, timeout_s: float) -> list[tuple[str, int]]:
     """Returns the name and ID of each member. Unlike etcd's list, this includes the names of unstarted replacements."""
-    await _list(calls, timeout_s)  # waits until the server knows the latest members
+    await ask_member_list(calls, timeout_s)  # waits until the server knows the latest members
     status = await calls.ask(STATUS, admin_pb2.StatusRequest(), admin_pb2.StatusResponse, timeout_s)
     return [(member.name, member.member_id) for member in status.members]
 
@@ -215,7 +223,7 @@ async def _request_change(calls: Calls, method: str, timeout_s: float, **fields:
     except InvalidArgument as refusal:
         if len(attempts) == 1 or str(refusal) != DONE_ALREADY.get(method):
             raise
-    listed = await _list(calls, timeout_s)
+    listed = await ask_member_list(calls, timeout_s)
     return answer_type(header=listed.header, members=listed.members)
 
 
@@ -229,6 +237,7 @@ async def ask_members(endpoints: Sequence[str], timeout_s: float) -> list[Member
     request, answer_type = admin_pb2.StatusRequest(), admin_pb2.StatusResponse
     results = await ask_each(endpoints, STATUS, request, answer_type, timeout_s)
     answers = [each for each in results.values() if not isinstance(each, RpcError)]
+    answers.sort(key=lambda answer: answer.voters > 0)  # the lists of servers with a state take precedence
     # The second round asks the members that the first round has named, but not reached.
     seen = {answer.member_id for answer in answers}
     members = {member.member_id: member for answer in answers for member in answer.members}
@@ -268,8 +277,10 @@ def _by_member(
         first = rows_by_id.setdefault(row.member_id or row.endpoint, row)
         if not row.error and row.incarnation != first.incarnation:
             rows_by_id[row.incarnation] = row  # a member of another cluster, with the same id
+    error = "it advertises no client URL that this client can use"
+    if all(row.error or row.waits_for_snapshot for row in rows_by_id.values()):
+        error = "its address is unknown to a server that waits for a snapshot"
     for member_id, (name, _) in unseen.items():
-        error = "it advertises no client URL that this client can use"
         rows_by_id.setdefault(member_id, MemberStatus(name, member_id, "", error=error))
     return sorted(
         rows_by_id.values(), key=lambda row: (bool(row.error), not row.name, row.name, row.endpoint)
