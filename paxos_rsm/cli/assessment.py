@@ -60,13 +60,16 @@ def _awaits_founders(rows: Sequence[MemberStatus]) -> bool:
     its compacted slot. The other is joining a cluster, and lists no member but itself.
     """
     return any(row.error and row.member_id for row in rows) and all(
-        row.role == "forming" and row.applied_slot >= row.compacted_slot for row in rows if not row.error
+        row.role == "forming" and not row.waits_for_snapshot for row in rows if not row.error
     )
 
 
 def count_voters(rows: Sequence[MemberStatus]) -> VoterCount:
     """Counts the voters. If no server lists the members, each unreachable endpoint is assumed to be a voter."""
-    has_member_list = _awaits_founders(rows) or any(row.voters and not row.hides_members for row in rows)
+    # The ID of an unreachable member can only come from a list.
+    has_member_list = any(
+        row.member_id if row.error else row.voters and not row.hides_members for row in rows
+    )
     voters = [row for row in rows if not row.learner and (row.member_id or not has_member_list)]
     answering = sum(not row.error for row in voters)
     # The server that hears most voters is right: the others may be cut off.

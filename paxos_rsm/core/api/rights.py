@@ -50,6 +50,13 @@ NATIVE_RIGHTS: RightsTable = {
 }
 
 
+def _need_of(table: RightsTable, call: ServerCall) -> tuple[str, Need]:
+    """Returns the service of a call, and the right that the call needs."""
+    service, _, method = call.path.rpartition(".")[2].partition("/")  # from /package.Service/Method
+    need = table.get(service, {}).get(method, ROOT)
+    return service, need if isinstance(need, Need) else need(call.request)
+
+
 async def check_rights(
     table: RightsTable,
     identities: Identities,
@@ -59,10 +66,7 @@ async def check_rights(
     """Raises StatusError if the caller lacks the right that the table lists for the method, by default ROOT."""
     if not identities.is_on:
         return
-    service, _, method = call.path.rpartition(".")[2].partition("/")  # from /package.Service/Method
-    need = table.get(service, {}).get(method, ROOT)
-    if not isinstance(need, Need):  # a function: the right depends on the request
-        need = need(call.request)
+    service, need = _need_of(table, call)
     if need in (ANYBODY, CHECKED):
         return
     caller = await caller_of(call)
@@ -82,7 +86,11 @@ class NativeRights:
         self._timeout_s = tuning.request_timeout_ms / 1000
 
     async def check(self, call: ServerCall) -> None:
-        """Raises StatusError if the call is refused."""
+        """Raises StatusError if the call is refused, and Unavailable if the server cannot know who is root."""
+        if self._replica.waits_for_snapshot and _need_of(NATIVE_RIGHTS, call)[1] is ROOT:
+            raise Unavailable(
+                "this server waits for a snapshot, so it cannot check permissions; retry, or use another server"
+            )
         await check_rights(NATIVE_RIGHTS, self._identities, self._caller_of, call)
 
     async def _caller_of(self, call: ServerCall) -> Caller | None:

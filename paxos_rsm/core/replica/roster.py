@@ -44,6 +44,7 @@ class Roster:
     """Called with the old and the new route."""
     leader_changes: int = 0
     failovers: int = 0
+    leader_losses: int = 0
     _last_leader_ballot: Ballot = NO_BALLOT
 
     def meet(self, member: Member) -> None:
@@ -60,10 +61,13 @@ class Roster:
     def change_route(self, route: Route | None) -> None:
         before, self.route = self.route, route
         if route is not None and (before is None or before.leader != route.leader):
-            self.leader_changes += 1
-            self.failovers += self._last_leader_ballot > self._node.handed_over_ballot
+            if route.ballot > self._last_leader_ballot:
+                self.leader_changes += 1
+                self.failovers += self._last_leader_ballot > self._node.handed_over_ballot
+            else:  # no election has taken place
+                self.leader_losses += 1
         if route is not None:
-            self._last_leader_ballot = route.ballot
+            self._last_leader_ballot = max(self._last_leader_ballot, route.ballot)
         for changed in self.route_watchers:
             changed(before, route)
 

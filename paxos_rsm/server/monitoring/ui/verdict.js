@@ -13,6 +13,9 @@ export function verdict({ asked, servers = [], problems = [] }) {
     .map((server) => server.status.name);
   const down = silent.length ? `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer` : "";
 
+  if (number(own.applied_slot) < number(own.compacted_slot)) {
+    return { level: "warning", headline: `${asked} waits for a snapshot`, detail: "It gets one from another member." };
+  }
   if (own.role === "forming") {
     return { level: "warning", headline: "The cluster is forming", detail: "It starts when all its servers run." };
   }
