@@ -30,7 +30,7 @@ def encoded_call(
     try:
         name, payload, named = DECODE(request)
     except (ValueError, RecursionError):
-        return refusal("this is no call with JSON arguments")
+        return refusal("the request is not a valid call with JSON arguments")
     public = {key: each for key, each in definition.methods.items() if not key.startswith("_")}
     if name not in public:
         return refusal(f"{definition.name} has no method {name[:100]!r}; it has {', '.join(public)}")

@@ -163,7 +163,7 @@ def auth_token_options(value: str) -> tuple[str, dict[str, str]]:
             )
         options[name] = text
     if kind not in ("simple", "jwt"):
-        raise ConfigError(f"{kind!r} is no kind of token; write simple, or jwt with its options")
+        raise ConfigError(f"{kind!r} is not a known kind of token; write simple, or jwt with its options")
     if kind == "simple" and options:
         raise ConfigError("simple tokens have no options; --auth-token-ttl sets their time")
     if kind == "jwt" and options.get("sign-method") not in SIGN_METHODS:

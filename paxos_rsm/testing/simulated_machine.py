@@ -44,13 +44,13 @@ def maker_of(workload: Any) -> Callable[[], Any]:
     has_command = callable(getattr(workload, "command", None))
     if not has_command and not callable(workload):
         raise ConfigError(
-            f"{workload!r} is no workload: give a function that draws a command, (random.Random) -> bytes, or an "
+            f"{workload!r} is not a workload: give a function that draws a command, (random.Random) -> bytes, or an "
             "object with command(rnd, client, number)"
         )
     if isinstance(workload, type):
         if not has_command:
             raise ConfigError(
-                f"{workload.__qualname__} is no workload: it has no command(rnd, client, number)"
+                f"{workload.__qualname__} is not a workload: it has no command(rnd, client, number)"
             )
         return workload
     return partial(_copied, workload) if has_command else partial(_FunctionWorkload, workload)

@@ -255,7 +255,7 @@ def _field_violation(fields: tuple[Field, ...]) -> str:
         else:
             has_seen_regular = True
             if not name or not NAME_BYTES.issuperset(name):
-                return f"{name[:50]!r} is no name of a header field"
+                return f"{name[:50]!r} is not a valid header field name"
             if name in CONNECTION_FIELDS or (name == b"te" and value.lower() != b"trailers"):
                 return f"the header field {name!r} belongs to HTTP/1.1"
         if b"\0" in value or b"\n" in value or b"\r" in value:

@@ -35,7 +35,7 @@ class HoldRequest:
             raise InvalidArgument(f"lease={self.lease!r} is not a lease; pass the result of client.lease()")
         if (limit := self.max_hold_s) is not None and not (is_seconds(limit) and limit > 0):
             raise InvalidArgument(
-                f"max_hold_s={limit!r} is not a positive number of seconds; None is no limit"
+                f"max_hold_s={limit!r} is not a positive number of seconds; None means no limit"
             )
         checked_ttl(self.ttl_s)
 

@@ -113,7 +113,7 @@ def entry_from_kind(kind: int, data: bytes) -> Entry:
         try:
             configuration = pb.Configuration.FromString(data)
         except DECODE_ERRORS:
-            raise ConfigError(f"{len(data)} bytes are no Configuration") from None
+            raise ConfigError(f"{len(data)} bytes are not a valid Configuration") from None
         return ConfigChange(configuration_from_pb(configuration))
     raise UnknownEntry(
         f"an entry of kind {kind} is unknown to this version of paxos_rsm; it is not skipped. "

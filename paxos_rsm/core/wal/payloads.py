@@ -80,7 +80,7 @@ def _decode_version_1(payload: bytes) -> Write:
     try:
         record = storage_pb2.LogRecord.FromString(payload)
     except DECODE_ERRORS as error:
-        raise ValueError(f"{len(payload)} bytes are no LogRecord: {error}") from error
+        raise ValueError(f"{len(payload)} bytes are not a valid LogRecord: {error}") from error
     match record.WhichOneof("record"):
         case "accepted":
             vote = record.accepted
@@ -100,7 +100,7 @@ def _entry(payload: bytes) -> Entry:
     try:
         return _entry_from_pb(paxos_pb2.Entry.FromString(payload))
     except DECODE_ERRORS as error:
-        raise ValueError(f"{len(payload)} bytes are no Entry: {error}") from error
+        raise ValueError(f"{len(payload)} bytes are not a valid Entry: {error}") from error
 
 
 def _entry_from_pb(message: paxos_pb2.Entry) -> Entry:
@@ -119,7 +119,7 @@ def _slot(number: int, lowest: int = 1) -> Slot:
 def _ballot(ballot: Ballot) -> Ballot:
     if 0 < ballot.round <= NUMBER_MAX and 0 < ballot.node <= NUMBER_MAX:
         return ballot
-    raise ValueError(f"it has {ballot.round}.{ballot.node}, which is no ballot")
+    raise ValueError(f"it has {ballot.round}.{ballot.node}, which is not a valid ballot")
 
 
 def _unknown() -> UnknownEntry:

@@ -339,7 +339,7 @@ def maker(machine: "Maker | str | None", objects: "Mapping[str, Maker | str]") -
     """Returns a function that creates the state machine of each server. Raises ConfigError."""
     for each in (machine, *objects.values()):
         if not (each is None or isinstance(each, str) or callable(each)):
-            raise ConfigError(f"{each!r} is no machine: give a class, or its name as module:Class")
+            raise ConfigError(f"{each!r} is not a state machine: give a class, or its name as module:Class")
     if machine is None:
         return lambda: load_store(objects)
     if objects:

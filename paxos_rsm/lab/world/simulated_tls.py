@@ -62,7 +62,7 @@ class Certificates:
         """Returns the certificate that these settings name, or None. Raises NotSimulated if it is unknown."""
         file = str(tls.cert_file)
         if file and file not in self._files:
-            raise NotSimulated(f"{file} is no certificate of this world: use world.certificate")
+            raise NotSimulated(f"{file} is not a certificate of this world: use world.certificate")
         return self._files.get(file)
 
     def own_certificate(self, tls: Tls) -> Mapping[str, Any]:

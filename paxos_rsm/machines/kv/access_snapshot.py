@@ -80,7 +80,7 @@ def _name(reader: SliceReader) -> str:
     try:
         return _read_text(reader).decode()
     except UnicodeDecodeError:
-        raise reader.damaged("the name of a user or a role is no text") from None
+        raise reader.damaged("the name of a user or a role is not valid UTF-8") from None
 
 
 def _permission(reader: SliceReader) -> Permission:

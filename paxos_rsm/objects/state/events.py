@@ -39,7 +39,7 @@ class Events(Generic[E]):
 
     def __init__(self, keep: int = 1_000) -> None:
         if keep < 1:
-            raise ValueError(f"keep={keep!r} is no number of events")
+            raise ValueError(f"keep={keep!r} is too small; keep at least 1 event")
         self.name = ""
         """The name of the attribute, in a declaration."""
         self._keep = keep

@@ -48,7 +48,7 @@ def test_a_workload_that_cannot_be_copied_is_refused():
 
 @pytest.mark.parametrize("form", [7, object(), int])
 def test_an_invalid_workload_is_refused(form):
-    with pytest.raises(ConfigError, match="is no workload"):
+    with pytest.raises(ConfigError, match="is not a workload"):
         maker_of(form)
 
 

@@ -73,7 +73,7 @@ def test_an_invalid_configuration_is_refused_in_a_short_message():
         assert len(refusal) <= 500
     # Protobuf's DecodeError was once raised here (fuzzing).
     refusal = raised(ConfigError, entry_from_kind, int(pb.ENTRY_KIND_CONFIG), b"\xff\xff\xff")
-    assert refusal == "3 bytes are no Configuration"
+    assert refusal == "3 bytes are not a valid Configuration"
 
 
 def test_a_later_configuration_is_of_a_kind_that_an_older_version_does_not_count():

@@ -58,9 +58,9 @@ def test_a_compaction_cannot_be_encoded_as_a_record():
 @pytest.mark.parametrize(
     ("write", "match"),
     [
-        (WritePromise(NO_BALLOT), "no ballot"),
-        (WritePromise(Ballot(2**63, 1)), "no ballot"),
-        (WriteAccepted(1, Ballot(1, 0), Noop()), "no ballot"),
+        (WritePromise(NO_BALLOT), "not a valid ballot"),
+        (WritePromise(Ballot(2**63, 1)), "not a valid ballot"),
+        (WriteAccepted(1, Ballot(1, 0), Noop()), "not a valid ballot"),
         (WriteAccepted(0, Ballot(1, 1), Noop()), "slot 0"),
         (WriteDecided(2**64 - 1, Noop()), "slot 18446744073709551615"),
         (WriteDecidedThrough(2**64 - 2), "slot 18446744073709551614"),
@@ -76,8 +76,12 @@ def test_a_write_with_invalid_numbers_is_refused(write, match):
 @pytest.mark.parametrize(
     ("write", "payload", "match"),
     [
-        (WriteDecided(1, Noop()), BAD_CONFIGURATION.SerializeToString(), "2 bytes are no Configuration"),
-        (WriteDecided(1, Noop()), b"\xff\xff\xff", "3 bytes are no Entry"),
+        (
+            WriteDecided(1, Noop()),
+            BAD_CONFIGURATION.SerializeToString(),
+            "2 bytes are not a valid Configuration",
+        ),
+        (WriteDecided(1, Noop()), b"\xff\xff\xff", "3 bytes are not a valid Entry"),
         (WritePromise(BALLOT), b"x", "1 bytes more"),
         (WriteDecidedThrough(7), b"x", "1 bytes more"),
     ],
@@ -106,7 +110,7 @@ def test_the_header_of_a_damaged_record_still_gives_its_slot_and_ballot():
     for kind in (0, 5, 255):
         assert salvage_header(damaged(Row(kind, 1, 1, 1, b""))) is None
     for write in (WriteAccepted(0, BALLOT, Noop()), WritePromise(NO_BALLOT)):
-        with pytest.raises(ValueError, match=r"no ballot|slot 0"):
+        with pytest.raises(ValueError, match=r"not a valid ballot|slot 0"):
             salvage_header(damaged(encode_write(write)))
 
 
@@ -128,9 +132,9 @@ def test_records_of_version_1():
     decided = paxos_pb2.SlotEntry(slot=3, entry=entry)
     assert decode_write(version_1(decided=decided)) == WriteDecided(3, Batch(b"x"))
     assert decode_write(version_1(decided_through=3)) == WriteDecidedThrough(3)
-    with pytest.raises(ValueError, match="no ballot"):
+    with pytest.raises(ValueError, match="not a valid ballot"):
         decode_write(version_1(promise=paxos_pb2.Ballot()))
-    with pytest.raises(ValueError, match="no LogRecord"):
+    with pytest.raises(ValueError, match="not a valid LogRecord"):
         decode_write(Row(0, 0, 0, 0, b"\xff\xff\xff"))
     with pytest.raises(UnknownEntry, match="Upgrade"):
         decode_write(Row(0, 0, 0, 0, b"\x92\x03\x01x"))  # field 50, one byte long

@@ -128,9 +128,9 @@ def test_a_sync_with_block_raises_the_errors_of_servers():
 async def test_invalid_arguments_and_use_before_the_start_are_refused(tmp_path):
     with pytest.raises(LocalClusterError, match="it needs one at least"):
         InProcessCluster(0, directory=tmp_path)
-    with pytest.raises(ConfigError, match="7 is no machine"):
+    with pytest.raises(ConfigError, match="7 is not a state machine"):
         InProcessCluster(1, machine=7, directory=tmp_path)
-    with pytest.raises(ConfigError, match="7 is no machine"):
+    with pytest.raises(ConfigError, match="7 is not a state machine"):
         InProcessCluster(1, objects={"seven": 7}, directory=tmp_path)
     with pytest.raises(ConfigError, match="leave one of them out"):
         InProcessCluster(1, machine=Counter, objects={"shop": Inventory}, directory=tmp_path)
