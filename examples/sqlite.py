@@ -55,12 +55,19 @@ def sql(*statements: tuple[Any, ...]) -> bytes:
     return json.dumps(statements).encode()
 
 
+def is_statement(value: object) -> bool:
+    match value:
+        case [str(), *parameters]:
+            return not any(isinstance(each, list | dict) for each in parameters)
+    return False
+
+
 def parse(request: bytes) -> list[list[Any]]:
     """Returns the statements of a request, each followed by its parameters. Raises ValueError."""
     text = request.decode("utf-8-sig").strip()
     try:
         statements: list[Any] = json.loads(text) if text.startswith("[") else [[text]]
-        if all(isinstance(each, list) and each and isinstance(each[0], str) for each in statements):
+        if all(map(is_statement, statements)):
             return statements
     except (ValueError, RecursionError):
         pass

@@ -109,9 +109,9 @@ class Reader(Terminal):
         for line in OUTPUT.findall(block):
             assert line in self.printed, f"{line}:\n{self.printed}"
 
-    def read(self, page):
+    def read(self, page, **part):
         """Saves or runs each code block of a page. A block that fails, or prints something else, fails the test."""
-        for file, language, block in blocks(page):
+        for file, language, block in blocks(page, **part):
             if file:
                 (self.folder / file).write_text(self.here(block))
             elif language == "python":
