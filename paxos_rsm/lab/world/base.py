@@ -32,8 +32,11 @@ class WorldBase:
     ) -> Tls:
         """Makes a simulated certificate with the common name ``name``. Returns settings that use it and trust ``ca``.
 
-        An existing certificate file is replaced, and new connections use the new certificate. The default file is
-        ``NAME.crt``.
+        :param hosts: the host names and addresses for which the certificate is valid.
+        :param authority: the name of the CA that signs it. Pass another name to get an untrusted certificate.
+        :param days: simulated days until it expires.
+        :param file: its file, by default ``NAME.crt``. An existing file is replaced, and new connections use the new
+            certificate.
         """
         now_s = EPOCH_S + self.loop.now
         return self.loop.certificates.issue(name, hosts, authority, days, file or f"{name}.crt", now_s)
@@ -49,6 +52,7 @@ class WorldBase:
 
     @property
     def timeline(self) -> list[str]:
+        """The events of this run as lines of text, including those from :meth:`note`."""
         return self.events.lines
 
     def fail(self, error: BaseException) -> None:

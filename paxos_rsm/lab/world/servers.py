@@ -73,7 +73,10 @@ class SimulatedCluster:
         return AsyncClient(self.endpoints, **options)
 
     async def wait_for_leader(self, timeout_s: float = 60.0) -> str:
-        """Waits until all servers follow one leader that is not cut off from the majority. Returns its name."""
+        """Waits until all servers follow one leader that is not cut off from the majority. Returns its name.
+
+        :raises LocalClusterError: there is no such leader after ``timeout_s`` simulated seconds.
+        """
         network = self._world.network
         earlier_cuts = set(network.cuts)  # waiting for the end of later ones would change recorded runs
 
@@ -85,7 +88,10 @@ class SimulatedCluster:
         return await wait_for_leader(self.endpoints, len(self), timeout_s, is_isolated)
 
     async def add(self, client: AsyncClient) -> Supervised:
-        """Adds a member and starts its server on a new machine. It becomes a voter once it has caught up."""
+        """Adds a member and starts its server on a new machine. It becomes a voter once it has caught up.
+
+        Returns the new server's process. ``client`` sends the request, and raises the errors of ``member_add``.
+        """
         machine = self._next_machine()
         members = {each.name: self._peer_url(each.machine) for each in self}
         members[machine.name] = self._peer_url(machine)
@@ -93,7 +99,10 @@ class SimulatedCluster:
         return self._start(machine, members, "existing")
 
     async def remove(self, client: AsyncClient, name: str) -> Supervised:
-        """Removes a member. Its server ends with RefusedByCluster once most of the members it knows confirm this."""
+        """Removes a member. Its server ends with RefusedByCluster once most of the members it knows confirm this.
+
+        Returns the removed server's process. ``client`` sends the request, and raises the errors of ``member_remove``.
+        """
         removed = self._servers[name]
         removed.on_error = None
         removed.machine.cluster = None

@@ -47,6 +47,7 @@ class Supervised:
 
     @property
     def is_done(self) -> bool:
+        """Whether the coroutine has ended permanently, so that awaiting this object returns or raises at once."""
         return self._outcome.done()
 
     @property
