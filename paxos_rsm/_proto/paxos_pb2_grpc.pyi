@@ -7,7 +7,7 @@ Every server opens a stream to every other server, and only sends on it. It rece
 stream begins with a handshake:
 
   A                                   B
-  |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, lives, promise
+  |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, boots, promise
   |<------------ PeerReply{hello of B}|   or PeerReply{refusal}: wrong cluster, wiped, rolled back, removed
   |-- PeerFrame{messages} ----------->|
   |-- PeerFrame{messages} ----------->|   one frame has all messages that were waiting

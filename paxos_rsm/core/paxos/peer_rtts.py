@@ -3,7 +3,7 @@
 The driver measures the round trips. If all members are near, every timeout is exactly as it is set.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.core.paxos.types import NodeId
@@ -21,6 +21,8 @@ class PeerRtts:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._ticks: Mapping[NodeId, int] = {}
+        self.slow_peers: Set[NodeId] = frozenset()
+        """See ``LinkLoad.slow``. This extends only :meth:`silence_ticks`, and is no round-trip time."""
         self.farthest_ticks = 0
         """The longest round trip."""
         self.election_ticks = settings.election_ticks
@@ -40,10 +42,10 @@ class PeerRtts:
         return self._ticks.get(node, 0)
 
     def silence_ticks(self, node: NodeId) -> int:
-        """Returns the ticks of silence after which a member counts as absent. Only its own round trip counts."""
-        if node not in self._ticks:
-            return self._settings.election_ticks
-        return self._election_ticks(self._ticks[node])
+        """Returns the ticks of silence after which a member counts as absent. Only its own link counts."""
+        settings = self._settings
+        ticks = self._election_ticks(self._ticks[node]) if node in self._ticks else settings.election_ticks
+        return max(ticks, settings.slow_silence_ticks) if node in self.slow_peers else ticks
 
     def ticks_for(self, size_bytes: int) -> int:
         """Returns the extra ticks that an entry of this size may take to the farthest member."""

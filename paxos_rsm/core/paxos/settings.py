@@ -16,6 +16,8 @@ class Settings:
     """Ticks between heartbeats while there is no leader."""
     election_ticks: int = 24
     """Ticks of silence after which a member counts as absent: the election timeout. See peer_rtts.py."""
+    slow_silence_ticks: int = 100
+    """Ticks for which a member may be silent if its bulk data has lately been slow."""
     retransmit_ticks: int = 8
     """Ticks without an answer before a message is sent again."""
     window_slots: int = 8

@@ -15,7 +15,7 @@ dictionary entry. When its old heap entry comes up, the timer gets a new one. Th
 timers that end early, so each tick also checks a few in turn.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import field
 from heapq import heapify, heappop, heappush
 
@@ -93,27 +93,31 @@ class Timers:
         self._ballot: Ballot | None = None
         self._leader_since = 0
         self._has_led = False
-        """Whether this server led in the last tick, so that the armings since then are its own."""
+        """Whether this server led at the last :meth:`note_leader`, so that the armings since then are its own."""
         self._restarted: list[_Watched] = []
         """Timers that were armed or restarted since the last tick. Their time begins with the next one."""
         self._unswept: list[int] = []
         """Timers that the present round of :meth:`_sweep` has not checked yet."""
 
-    def tick(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> list[bytes]:
-        """Returns the timeouts to propose under the leader of ``ballot``, as frames.
+    def note_leader(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> None:
+        """Starts to measure the timers that were armed since the last call, and notes whose the next armings are.
 
         ``leading``: this server leads, and has applied everything that it found in the log when it was elected. Before
         that, it may have lost the leadership without knowing, and have learned of armings by its successor.
         """
-        self._by_ticks.now = self.ticks.now
-        if self._read_day_ms is not None:
-            self._by_day.now = self._read_day_ms()
         if ballot != self._ballot:
             self._ballot = ballot
             self._leader_since = self.ticks.now
             self._has_led = False
         self._take_armed(machine)
         self._has_led = leading
+
+    def tick(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> list[bytes]:
+        """Returns the timeouts to propose under the leader of ``ballot``, as frames. See :meth:`note_leader`."""
+        self._by_ticks.now = self.ticks.now
+        if self._read_day_ms is not None:
+            self._by_day.now = self._read_day_ms()
+        self.note_leader(ballot, leading, machine)
         for restarted in self._restarted:
             restarted.since = self.ticks.now
         self._sweep(min(SWEEP_MIN + 2 * len(self._restarted), CHECKS_MAX), machine)
@@ -199,6 +203,15 @@ class Timers:
         watched.since = self.ticks.now
         self._restarted.append(watched)
         return watched.ticks * self._tick_ms
+
+    def recheck(self, timers: Sequence[int], restarted: Sequence[int], machine: SessionMachine) -> list[int]:
+        """Returns the results of :meth:`restart`, with NOT_RESTARTED for timers that have since ended or changed."""
+        self._take_armed(machine)
+        running = [self._watched.get(timer) if machine.is_armed(timer) else None for timer in timers]
+        return [
+            duration_ms if watched and watched.ticks * self._tick_ms == duration_ms else NOT_RESTARTED
+            for watched, duration_ms in zip(running, restarted, strict=True)
+        ]
 
     def remaining_ms(self, timer: int, machine: SessionMachine) -> int:
         """Returns the milliseconds left on a timer, as measured here; 0 if there is none that can be renewed."""

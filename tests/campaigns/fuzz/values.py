@@ -234,6 +234,7 @@ MESSAGES = {
         promise_or_none(rng),
         counter(rng),
         rng.random() < 0.5,
+        has_backlog=rng.random() < 0.5,
     ),
     m.HeartbeatReply: lambda rng: m.HeartbeatReply(promise_or_none(rng), counter(rng), rng.random() < 0.5),
     m.CatchUp: lambda rng: m.CatchUp(number(rng), watermark(rng)),
@@ -254,7 +255,9 @@ MESSAGES = {
     m.TimerRequest: lambda rng: m.TimerRequest(
         rng.getrandbits(64), timers(rng), rng.random() < 0.5, hops(rng)
     ),
-    m.TimerReply: lambda rng: m.TimerReply(rng.getrandbits(64), watermark(rng), timers(rng)),
+    m.TimerReply: lambda rng: m.TimerReply(
+        rng.getrandbits(64), watermark(rng), timers(rng), rng.random() < 0.5
+    ),
 }
 
 

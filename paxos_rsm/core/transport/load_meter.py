@@ -1,0 +1,50 @@
+"""Measures how loaded the link to one peer is. ``core/paxos/congestion.py`` acts on the result."""
+
+import math
+
+from paxos_rsm.core.paxos.messages import BULK_BYTES
+
+SLOW_MEMORY_S = 4.0
+"""Seconds for which bulk data, and its slowness, count as recent."""
+
+
+class LoadMeter:
+    """Tells whether bulk data to or from a peer has lately been slow, which suggests a full queue on the path.
+
+    TCP repairs a loss through that queue, and delivers nothing meanwhile. Such a peer may be silent for longer.
+
+    Invariant: only a delay that lasts while frames keep arriving counts. Data also waits for a frozen peer, and that
+    peer must not gain time.
+    """
+
+    def __init__(self, slow_s: float) -> None:
+        """``slow_s`` is the time in transit above which data is slow."""
+        self._slow_s = slow_s
+        self._bulk_at = self._slow_at = -math.inf
+        self._sent_bytes = self._received_bytes = 0
+        self._message: int | None = None
+        self._message_since = 0.0
+        self._was_delayed = False
+        """Whether data was delayed at the previous arrival."""
+
+    def sample(
+        self, now: float, sent_bytes: int, received_bytes: int, message: int | None, delay_s: float
+    ) -> None:
+        """Takes the state of both streams at a tick.
+
+        ``sent_bytes`` and ``received_bytes`` are totals. ``message`` identifies the partly received message, if any.
+        ``delay_s`` is how long outgoing data has waited, in the queue or for its confirmation.
+        """
+        if max(sent_bytes - self._sent_bytes, received_bytes - self._received_bytes) > BULK_BYTES:
+            self._bulk_at = now
+        if message is None or message != self._message:
+            self._message, self._message_since = message, now
+        if received_bytes > self._received_bytes:
+            is_delayed = max(delay_s, now - self._message_since) > self._slow_s
+            if is_delayed and self._was_delayed and now - self._bulk_at < SLOW_MEMORY_S:
+                self._slow_at = now
+            self._was_delayed = is_delayed
+        self._sent_bytes, self._received_bytes = sent_bytes, received_bytes
+
+    def is_slow(self, now: float) -> bool:
+        return now - self._slow_at < SLOW_MEMORY_S
