@@ -5,8 +5,8 @@
     python -m benchmarks.objects --beside CHECKOUT    # only typed commands, beside the servers of another checkout
     python -m benchmarks.objects --failover           # how long a call waits after a killed leader
 
-The caller of PySyncObj is the leader itself, which is its fastest way. It ticks as fast as it can. Two rows have our
-leader as the caller, too.
+The caller of PySyncObj is the leader itself, which is its fastest way. It ticks as fast as it can. The embedded
+rows have our leader as the caller, too. Our servers sync every command to disk, and PySyncObj does not.
 """
 
 import argparse
@@ -36,7 +36,7 @@ BEST_IN_FLIGHT = 20_000
 ENTRIES = 1_000_000
 
 
-async def load(command: Callable[[], Awaitable[object]], seconds: float) -> int:
+async def load(command: Callable[[], Awaitable[object]], seconds: float, in_flight: int = IN_FLIGHT) -> int:
     """Keeps commands in flight. Returns how many were executed."""
     until, done = time.monotonic() + seconds, 0
 
@@ -46,21 +46,21 @@ async def load(command: Callable[[], Awaitable[object]], seconds: float) -> int:
             await command()
             done += 1
 
-    await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
+    await asyncio.gather(*(work() for _ in range(in_flight)))
     return done
 
 
 async def rate_and_cost(
-    command: Callable[[], Awaitable[object]], leader: int, seconds: float
+    command: Callable[[], Awaitable[object]], leader: int, seconds: float, in_flight: int = IN_FLIGHT
 ) -> tuple[float, float]:
     """Returns the commands a second, and the leader's microseconds for each."""
-    await load(command, 0.5)
+    await load(command, 0.5, in_flight)
     began, used = time.monotonic(), cpu_s(leader)
-    done = await load(command, seconds)
+    done = await load(command, seconds, in_flight)
     return done / (time.monotonic() - began), (cpu_s(leader) - used) / done * 1e6
 
 
-def ours(is_typed: bool, seconds: float) -> tuple[float, float]:
+def ours(is_typed: bool, seconds: float, in_flight: int = IN_FLIGHT) -> tuple[float, float]:
     """Returns the commands a second, and the leader's microseconds for each."""
     cls = Inventory if is_typed else Counter
 
@@ -68,7 +68,7 @@ def ours(is_typed: bool, seconds: float) -> tuple[float, float]:
         async with AsyncClient(leader.endpoint) as client:
             typed = partial(client.object(Inventory).call, Inventory.add, "bolt", 1)
             return await rate_and_cost(
-                typed if is_typed else partial(client.submit, b"1"), leader.pid, seconds
+                typed if is_typed else partial(client.submit, b"1"), leader.pid, seconds, in_flight
             )
 
     with LocalCluster(3, machine=f"{cls.__module__}:{cls.__name__}") as cluster:
@@ -141,25 +141,29 @@ def configurations(folder: str, ports: list[int]) -> list[ServerConfig]:
             listen_client_urls=(urls[number],),
             listen_peer_urls=(urls[number + 3],),
             initial_cluster=",".join(f"n{each}={urls[each + 3]}" for each in range(3)),
-            machine="examples.inventory:Inventory",
         )
         for number in range(3)
     ]
 
 
 def run_member(
-    config: ServerConfig, seconds: float, make_loop: Callable[[], asyncio.AbstractEventLoop], told: Connection
+    config: ServerConfig,
+    is_typed: bool,
+    seconds: float,
+    in_flight: int,
+    make_loop: Callable[[], asyncio.AbstractEventLoop],
+    told: Connection,
 ) -> None:
-    """Runs a member in this process. The leader calls its own object, and sends the rate and the cost."""
+    """Runs a member in this process. The leader calls its own server, and sends the rate and the cost."""
 
     async def serve() -> None:
-        async with Server(config) as server:
-            add = partial(server.object(Inventory).call, Inventory.add, "bolt", 1)
+        async with Server(config, Inventory() if is_typed else Counter()) as server:
+            add: Callable[[], Awaitable[object]] = partial(server.submit, b"1")
+            if is_typed:
+                add = partial(server.object(Inventory).call, Inventory.add, "bolt", 1)
             await add()  # there is a leader now
-            async with AsyncClient(config.listen_client_urls) as client:
-                leaders = [each.name for each in await client.status() if each.role == "leader"]
-            if config.name in leaders:
-                told.send(await rate_and_cost(add, os.getpid(), seconds))
+            if server.is_leader:
+                told.send(await rate_and_cost(add, os.getpid(), seconds, in_flight))
             await server.wait()
 
     with asyncio.Runner(loop_factory=make_loop) as runner:
@@ -167,11 +171,17 @@ def run_member(
 
 
 def ours_inside(
-    seconds: float, make_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
+    is_typed: bool,
+    seconds: float,
+    in_flight: int = IN_FLIGHT,
+    make_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop,
 ) -> tuple[float, float]:
     """Measures commands that the program of the leader calls."""
     with PortHolder() as ports, tempfile.TemporaryDirectory() as folder:
-        members = [(config, seconds, make_loop) for config in configurations(folder, ports.take(6))]
+        members = [
+            (config, is_typed, seconds, in_flight, make_loop)
+            for config in configurations(folder, ports.take(6))
+        ]
         return told_by(run_member, members)
 
 
@@ -192,7 +202,13 @@ def told_by(member: Callable[..., None], members: Iterable[tuple[Any, ...]]) -> 
 
 
 def member(
-    address: str, others: list[str], folder: str, in_flight: int, seconds: float, told: Connection
+    address: str,
+    others: list[str],
+    folder: str,
+    in_flight: int,
+    seconds: float,
+    batches: bool,
+    told: Connection,
 ) -> None:
     """Runs a member of PySyncObj. The leader measures, and sends the commands a second and their cost."""
     from pysyncobj import SyncObj, SyncObjConf, replicated  # type: ignore[import-not-found]
@@ -200,7 +216,11 @@ def member(
     class Stock(SyncObj):  # type: ignore[misc]
         def __init__(self) -> None:
             journal = f"{folder}/{address.rpartition(':')[2]}" if folder else None
-            super().__init__(address, others, SyncObjConf(journalFile=journal, autoTick=False))
+            super().__init__(
+                address,
+                others,
+                SyncObjConf(journalFile=journal, autoTick=False, appendEntriesUseBatch=batches),
+            )
             self.stock: dict[str, int] = {}
 
         @replicated  # type: ignore[untyped-decorator]
@@ -229,7 +249,7 @@ def member(
             stock.add("bolt", 1, callback=answered)
 
 
-def theirs(has_journal: bool, in_flight: int, seconds: float) -> tuple[float, float]:
+def theirs(has_journal: bool, in_flight: int, seconds: float, *, batches: bool = True) -> tuple[float, float]:
     """Measures commands that the leader of PySyncObj calls."""
     with PortHolder() as ports, tempfile.TemporaryDirectory() as folder:
         addresses = [f"127.0.0.1:{port}" for port in ports.take(3)]
@@ -237,7 +257,7 @@ def theirs(has_journal: bool, in_flight: int, seconds: float) -> tuple[float, fl
         return told_by(
             member,
             [
-                (each, [other for other in addresses if other != each], journals, in_flight, seconds)
+                (each, [other for other in addresses if other != each], journals, in_flight, seconds, batches)
                 for each in addresses
             ],
         )
@@ -260,13 +280,21 @@ def main() -> None:
         return
     rows: Mapping[str, Callable[[], tuple[float, float]]] = {
         "raw commands": lambda: ours(False, seconds),
+        "raw commands, embedded": lambda: ours_inside(False, seconds),
+        "raw commands, sequential": lambda: ours(False, seconds, 1),
+        "raw commands, embedded, sequential": lambda: ours_inside(False, seconds, 1),
         "typed commands": lambda: ours(True, seconds),
-        "typed commands from the leader's process": lambda: ours_inside(seconds),
-        "the same with uvloop": lambda: ours_inside(seconds, uvloop.new_event_loop),
+        "typed commands, embedded": lambda: ours_inside(True, seconds),
+        "the same with uvloop": lambda: ours_inside(True, seconds, make_loop=uvloop.new_event_loop),
         "PySyncObj, in memory": lambda: theirs(False, IN_FLIGHT, seconds),
         "PySyncObj, with its journal": lambda: theirs(True, IN_FLIGHT, seconds),
         f"PySyncObj, with its journal, {BEST_IN_FLIGHT:,} in flight": lambda: theirs(
             True, BEST_IN_FLIGHT, seconds
+        ),
+        "PySyncObj, in memory, sequential": lambda: theirs(False, 1, seconds),
+        "PySyncObj, appendEntriesUseBatch=False": lambda: theirs(False, IN_FLIGHT, seconds, batches=False),
+        "PySyncObj, appendEntriesUseBatch=False, sequential": lambda: theirs(
+            False, 1, seconds, batches=False
         ),
     }
     found: dict[str, list[tuple[float, float]]] = {
