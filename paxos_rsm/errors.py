@@ -204,7 +204,7 @@ class RefusedByCluster(PaxosRsmError):
 
 
 class MachineFailed(PaxosRsmError):
-    """The state machine raised an exception in ``apply``. Every replica would fail in the same way."""
+    """The state machine raised an exception, or cannot run the log. After one in ``apply``, every replica stops."""
 
 
 class HistoryError(PaxosRsmError):

@@ -79,6 +79,8 @@ class Identity(_message.Message):
     LIVES_FIELD_NUMBER: _builtins.int
     REFUSAL_FIELD_NUMBER: _builtins.int
     ANCESTORS_FIELD_NUMBER: _builtins.int
+    MACHINE_KIND_FIELD_NUMBER: _builtins.int
+    MACHINE_VERSION_FIELD_NUMBER: _builtins.int
     format_version: _builtins.int
     cluster_id: _builtins.int
     member_id: _builtins.int
@@ -95,9 +97,13 @@ class Identity(_message.Message):
     """the longest time for which this member has ever promised no other ballot"""
     refusal: _builtins.str
     """why a peer has refused this directory as a copy, or empty"""
+    machine_kind: _builtins.str
+    """"store", "object" or "raw"; empty: unknown"""
+    machine_version: _builtins.int
+    """the lowest version of a raw state machine that may run here; 0: any"""
     @_builtins.property
     def lives(self) -> _containers.RepeatedCompositeFieldContainer[_paxos_pb2.Life]:
-        """the latest starts, the newest last"""
+        """the latest boots, the newest last"""
 
     @_builtins.property
     def ancestors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -119,10 +125,12 @@ class Identity(_message.Message):
         lives: _abc.Iterable[_paxos_pb2.Life] | None = ...,
         refusal: _builtins.str = ...,
         ancestors: _abc.Iterable[_builtins.int] | None = ...,
+        machine_kind: _builtins.str = ...,
+        machine_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "founded_alone", b"founded_alone", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "founded_alone", b"founded_alone", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "machine_kind", b"machine_kind", "machine_version", b"machine_version", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -43,6 +43,7 @@ from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.failures import calling, guarded_slices
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import SetAlarm
 from paxos_rsm.machines.slices import cut
@@ -224,15 +225,15 @@ class MaintenanceService:
     async def Hash(self, _request: pb.HashRequest, _call: ServerCall) -> pb.HashResponse:
         async with self._hashing:
             header = self._headers.make()
-            return pb.HashResponse(header=header, hash=await hash_of(snapshot_of(self._machine)))
+            return pb.HashResponse(header=header, hash=await hash_of(self._snapshot()))
 
     async def HashKV(self, request: pb.HashKVRequest, _call: ServerCall) -> pb.HashKVResponse:
         store = self._store
         if store is None:
             raise StatusError(
                 StatusCode.UNIMPLEMENTED,
-                f"this server runs the state machine {name_of(self._machine)}, which has no revisions; "
-                "compare the servers by Hash, or by the digest of Admin.Status",
+                f"this server runs the state machine {name_of(self._machine)}, not the key-value store, so it "
+                "has no revisions; compare the servers by Hash, or by the digest of Admin.Status",
             )
         async with self._hashing:
             error = revision_error(store, request.revision)
@@ -267,6 +268,13 @@ class MaintenanceService:
         finally:
             self._snapshots -= 1
 
+    def _snapshot(self) -> Iterator[bytes]:
+        """Returns the slices of the current state. Raises Unavailable while it is replaced, and MachineFailed."""
+        self._replica.require_state()
+        slot = self._replica.state.applied_slot
+        with calling(self._machine, "snapshot", slot):
+            return guarded_slices(self._machine, slot, snapshot_of(self._machine))
+
     def _ancestor_ids(self) -> tuple[int, ...]:
         configuration = self._replica.status().configuration
         return handed_down(self._ancestors, 0 if configuration is None else min(configuration.everybody))
@@ -276,7 +284,7 @@ class MaintenanceService:
         # Two views of the same state: the size must be known before the first byte is sent, and keeping the encoded
         # data would need the memory of the store a second time.
         machine = self._machine
-        header, measured, state = self._headers.make(), snapshot_of(machine), snapshot_of(machine)
+        header, measured, state = self._headers.make(), self._snapshot(), self._snapshot()
         keys = len(self._store) if self._store is not None else None
         status = self._replica.status()
         configuration = status.configuration

@@ -1,5 +1,6 @@
 """Snapshots as a stream of bytes, cut into slices. Storage and transport may cut them at other places."""
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from zlib import crc32
@@ -37,6 +38,12 @@ def sealed(pieces: Iterable[bytes], slice_bytes: int = SLICE_BYTES) -> Iterator[
         checksum = crc32(data, checksum)
         yield data
     yield checksum.to_bytes(4, "big")
+
+
+def preloaded(slices: Iterable[bytes]) -> Iterator[bytes]:
+    """Reads all slices now, so that their consumer never waits for a disk. Each is freed once it is consumed."""
+    waiting = deque(slices)
+    return (waiting.popleft() for _ in range(len(waiting)))
 
 
 class Slices(Iterator[bytes]):

@@ -1,7 +1,6 @@
 """Commands and queries of the program that runs the server: ``Server.submit`` and ``Server.query``."""
 
 import asyncio
-import logging
 from collections import OrderedDict
 from itertools import islice
 
@@ -32,8 +31,6 @@ STEP_S = 0.05
 """Seconds between two checks of the deadlines, and between two attempts of a query."""
 STOPPED = "not executed: this server is stopping or has stopped; use another one"
 
-log = logging.getLogger(__name__)
-
 
 class _RetriedQuery(EmbeddedQuery):
     """A query that outlasts elections and snapshots, and fails with the error that a network client would get."""
@@ -42,12 +39,8 @@ class _RetriedQuery(EmbeddedQuery):
         if isinstance(error, Unavailable | MachineFailed):  # a failed server stops, which ends the query
             self._queries.loop.call_later(STEP_S, self.begin)
             return
-        if isinstance(error, PaxosRsmError):
-            wrapped = error_of(*status_of_error(error))
-        else:
-            text = "the state machine raised an exception in a query"
-            log.warning(text, exc_info=error)
-            wrapped = ClientError(f"{text}: {type(error).__name__}: {error}")
+        failure = error if isinstance(error, PaxosRsmError) else self._queries.failure(error)
+        wrapped = error_of(*status_of_error(failure))
         wrapped.__cause__ = error
         fail(self.answer, wrapped)
 

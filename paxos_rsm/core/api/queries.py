@@ -12,6 +12,7 @@ read the time nor wait for an answer. They take step 1 in batches, with etcd's e
 
 import abc
 import asyncio
+import logging
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -19,10 +20,16 @@ from typing import Any
 from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.api.large_answers import LargeAnswers
 from paxos_rsm.core.api.waiting_queries import WaitingQueries
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller, StateMachine
+from paxos_rsm.machines.failures import describe_failure
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Range, Txn
 from paxos_rsm.util.futures import settle
+
+log = logging.getLogger(__name__)
 
 UNCONFIRMED = "there is no leader to confirm a read; retry, or use another server"
 
@@ -57,6 +64,17 @@ class Queries:
         if type(request) is bytes:
             return self.identities.query_refusal(caller, request) or query(request)
         return self.identities.command_refusal(caller, request) or query(request)
+
+    def failure(self, error: Exception, request: bytes = b"") -> PaxosRsmError:
+        """Logs an exception of the state machine's ``query``, and returns the error for its caller."""
+        described = describe_failure(self.machine, "query", self.replica.state.applied_slot, error)
+        log.warning("a query failed: %s", described, exc_info=error)
+        text = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
+        if not isinstance(self.machine, KeyValueMachine) and isinstance(
+            KvCodec().decode(request), Range | Txn
+        ):
+            text += ". Reading keys needs the key-value store, but this server runs another state machine"
+        return PaxosRsmError(text)
 
 
 class PendingQuery(abc.ABC):

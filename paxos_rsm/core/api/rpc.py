@@ -78,6 +78,8 @@ def status_of_error(error: BaseException) -> tuple[StatusCode, str]:
     """Returns the status for ``error``. Logs an unexpected one and hides it from the client."""
     if isinstance(error, StatusError | RpcError):
         return error.code, error.details
+    if isinstance(error, errors.MachineFailed) and error.__cause__ is not None:
+        log.error("a request failed: %s", error, exc_info=error.__cause__)
     if isinstance(error, errors.PaxosRsmError):
         return status_code_of(error), str(error)
     if isinstance(error, MemoryError):

@@ -5,7 +5,6 @@ and not their results. A Read of one query with ``wait_ms`` is postponed while t
 """
 
 import asyncio
-import logging
 import math
 from collections.abc import Generator, Iterable, Iterator
 from enum import Enum, auto
@@ -30,8 +29,6 @@ WAIT_MS_MAX = 60_000
 
 Encoded: TypeAlias = bytes | list[bytes]
 """An encoded message; a large one in parts."""
-
-log = logging.getLogger(__name__)
 
 
 class ReadPause(Enum):
@@ -151,9 +148,7 @@ class SessionRead(PendingQuery):
             answer = shared.failure(message.id, error)
         except Exception as error:
             # Queries change nothing, so an error in one fails only its caller.
-            log.warning("the state machine raised an exception in a query", exc_info=error)
-            text = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
-            answer = shared.failure(message.id, PaxosRsmError(text))
+            answer = shared.failure(message.id, self._queries.failure(error, message.requests[0]))
         if answer is not ReadPause.POSTPONED and not message.wait_ms:
             shared.slow.read(self._sink.call.peer(), message, self._came_at, self._ready_at, begun_at)
         yield answer

@@ -1,13 +1,18 @@
 """Wakes up the queries that wait until the state machine has an answer (``ObservableStateMachine``)."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from paxos_rsm.core.api.query_time import QueryTime
 from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import DividedStateMachine, ObservableStateMachine, StateMachine
+from paxos_rsm.machines.failures import guarded
+
+log = logging.getLogger(__name__)
 
 Wake: TypeAlias = Callable[[bool], None]
 
@@ -40,12 +45,26 @@ class WaitingQueries:
         self._paused_until = 0.0
         self._spent_s = 0.0
         """Seconds that the queries took since the last pause."""
-        self._part_of = (
-            machine.part_of if isinstance(machine, DividedStateMachine) else lambda _request: object()
-        )
+        self._is_divided = isinstance(machine, DividedStateMachine)
+        self._is_restoring = False
+        """Whether another thread may be restoring the state machine, which must not be called then."""
+        self._machines_part_of = guarded(machine, "part_of", lambda: replica.state.applied_slot)
+        self._has_changed = guarded(machine, "has_changed", lambda: replica.state.applied_slot)
         if isinstance(machine, ObservableStateMachine):
-            self._has_changed = machine.has_changed
             replica.watch_applied(self._applied)
+            replica.watch_install(self._installing)
+
+    def _installing(self, begins: bool) -> None:
+        self._is_restoring = begins
+
+    def _part_of(self, request: bytes) -> object:
+        """Returns the state that a query reads. If that is unknown, returns a value that equals no other."""
+        try:
+            if self._is_divided and not self._is_restoring:
+                return self._machines_part_of(request)
+        except MachineFailed as failed:
+            log.warning("%s", failed, exc_info=failed.__cause__)
+        return object()
 
     def add(self, seconds: float, wake: Wake, request: bytes = b"") -> None:
         """Calls ``wake(True)`` after a change of what ``request`` reads, or ``wake(False)`` when the time is over."""
@@ -70,7 +89,7 @@ class WaitingQueries:
 
     def _applied(self) -> None:
         """Schedules a pass over the waiting queries if the state has changed."""
-        if self._waiting and not self._is_due and self._has_changed():
+        if self._waiting and not (self._is_due or self._is_restoring) and self._has_changed():
             self._is_due = True
             self._loop.call_at(self._paused_until, self._wake)
 

@@ -69,6 +69,10 @@ class Identity:
 
     The id of a restored ancestor is followed by an incarnation of one of its members, because ids of restores repeat.
     """
+    machine_kind: str = ""
+    """A MachineKind, or empty if it is unknown (server/bootstrap/machine_kind.py)."""
+    machine_version: int = 0
+    """The lowest version of a raw state machine that may run here; 0: any."""
 
     def started(self, boot: Boot, hold_us: int) -> "Identity":
         """Returns the identity of the next start. ``hold_us`` never decreases: an earlier hold may still last."""

@@ -15,7 +15,7 @@ log meanwhile are short.
 import contextlib
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from paxos_rsm.core.datadir.snapshot_format import (
@@ -62,6 +62,8 @@ class SnapshotStore:
         self._directory = directory
         self._infos: list[SnapshotInfo] = []  # oldest first
         self.damaged: list[SnapshotDamaged] = []
+        self.before_adopt: Callable[[], None] = lambda: None
+        """Called before a new or fetched snapshot gets its final name. It may raise OSError."""
 
     @classmethod
     def open(cls, files: FileSystem, directory: str) -> "SnapshotStore":
@@ -164,6 +166,7 @@ class SnapshotStore:
 
     def adopt(self, temporary: str, size: int, meta: SnapshotMeta) -> SnapshotInfo:
         """Gives a complete, synced file its final name, durably, and removes the oldest ones. Raises OSError."""
+        self.before_adopt()
         path = self._path(meta.slot)
         self._files.rename(temporary, path)
         self._files.sync_directory(self._directory)

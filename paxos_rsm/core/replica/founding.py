@@ -6,22 +6,35 @@ member has the state, so it stops with an error.
 """
 
 import logging
+from collections.abc import Callable
+from functools import partial
 from random import Random
+from typing import TypeAlias
 
 from paxos_rsm.core.datadir.backup_format import STORE, STORE_WITH_OBJECTS
 from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.initial import InitialState
 from paxos_rsm.core.paxos.membership import Base
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.core.replica.snapshot_keeper import newest_valid_snapshot
 from paxos_rsm.errors import ConfigError, MachineFailed, RefusedByCluster, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.failures import describe_failure
+from paxos_rsm.machines.slices import preloaded
 
 log = logging.getLogger(__name__)
 
+Defer: TypeAlias = Callable[[Callable[[], None]], None]
+"""Takes the call of the machine's ``restore``, to run it later on another thread. That call reads no file."""
+
 
 def recovered_node(
-    directory: DataDirectory, machine: StateMachine, settings: Settings, random: Random
+    directory: DataDirectory,
+    machine: StateMachine,
+    settings: Settings,
+    random: Random,
+    defer: Defer | None = None,
 ) -> Node:
     """Returns a node with the state of the log and the newest valid snapshot.
 
@@ -47,12 +60,12 @@ def recovered_node(
         unreadable=recovered.unreadable,
         base=Base(base.slot, base.changed_in, base.configuration) if base is not None else None,
         restored=bool(identity.restored_from),
-        missing=base is None and not restore_initial(directory, machine),
+        missing=base is None and not restore_initial(directory, machine, defer),
         earlier_hold_us=directory.earlier_hold_us,
     )
 
 
-def restore_initial(directory: DataDirectory, machine: StateMachine) -> bool:
+def restore_initial(directory: DataDirectory, machine: StateMachine, defer: Defer | None = None) -> bool:
     """Restores the state that the cluster was founded with, if any. Returns False if another member must provide it.
 
     Raises SnapshotDamaged if this server has never taken part in the cluster, ConfigError if another state machine
@@ -76,6 +89,15 @@ def restore_initial(directory: DataDirectory, machine: StateMachine) -> bool:
             f"{type(machine).__module__}:{type(machine).__qualname__}; "
             f"start it with {flags.get(machine_name, f'--machine {machine_name}')}"
         )
+    if defer is None:
+        _restore(machine, initial)
+    else:
+        defer(partial(_restore, machine, initial._replace(slices=preloaded(initial.slices))))
+    return True
+
+
+def _restore(machine: StateMachine, initial: InitialState) -> None:
+    machine_name = initial.backup.head.machine
     try:
         machine.restore(initial.slices)
         for _ in initial.slices:  # reads the rest, which checks the file to its end
@@ -85,7 +107,6 @@ def restore_initial(directory: DataDirectory, machine: StateMachine) -> bool:
     except Exception as error:
         raise MachineFailed(
             f"the state machine {machine_name} cannot restore the state in {initial.backup.path}: "
-            f"{type(error).__name__}: {error}. Start a version that can, or restore another backup"
+            f"{describe_failure(machine, 'restore', 0, error)}. Start a version that can, or restore another backup"
         ) from error
     log.info("restored the initial state", extra={"backup": initial.backup.sha256, "machine": machine_name})
-    return True

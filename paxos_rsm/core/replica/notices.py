@@ -5,6 +5,8 @@ follow their own clocks, or the time would stand still until they have caught up
 until it agrees with their clocks.
 """
 
+from collections.abc import Callable
+
 from paxos_rsm.core.replica.surroundings import Clock, Peers
 from paxos_rsm.machines.base import (
     CLOCK,
@@ -15,6 +17,7 @@ from paxos_rsm.machines.base import (
     Timeout,
     VersionedStateMachine,
 )
+from paxos_rsm.machines.failures import calling, guarded
 from paxos_rsm.machines.internal import BeginStrict, StrictStateMachine
 
 SLOWER = 0.9
@@ -24,7 +27,18 @@ SLOWER = 0.9
 class Notices:
     """Makes the notices of a server. Without ``versions``, its state machine needs none."""
 
-    def __init__(self, machine: StateMachine, peers: Peers, clock: Clock, tick_ms: int) -> None:
+    def __init__(
+        self,
+        machine: StateMachine,
+        peers: Peers,
+        clock: Clock,
+        tick_ms: int,
+        applied_slot: Callable[[], int] = int,
+    ) -> None:
+        self.is_restoring = False
+        """Whether another thread may be restoring a raw state machine, which must not be called then."""
+        self._applied_slot = applied_slot
+        self._announcements = guarded(machine, "announcements", applied_slot)
         self._formed = machine if isinstance(machine, FormedStateMachine) else None
         self._strict = machine if isinstance(machine, StrictStateMachine) else None
         self._timed = machine if isinstance(machine, ClockStateMachine) else None
@@ -40,7 +54,11 @@ class Notices:
     def time_ms(self) -> int:
         """Returns the time of the cluster, in milliseconds since 1970. Call it at least once a tick."""
         now = self._clock.now()
-        in_state_ms = 0 if self._timed is None else self._timed.time_ms
+        try:
+            in_state_ms = self._seen_ms if self._timed is None or self.is_restoring else self._timed.time_ms
+        except Exception:
+            with calling(self._timed, "time_ms", self._applied_slot()):
+                raise
         if in_state_ms != self._seen_ms:
             self._seen_ms, self._seen_at = in_state_ms, now
         passed_ms = (now - self._seen_at) * self._tick_ms / self._clock.tick
@@ -50,7 +68,9 @@ class Notices:
         """Returns the next notice: the time, followed by the versions or class forms that all members support."""
         lowest, time = self._peers.least_versions(), Timeout(CLOCK, self.time_ms())
         if self._formed is not None:
-            notice = [time, *self._formed.announcements(lowest, self._peers.other_forms)]
+            if self.is_restoring:
+                return [time]
+            notice = [time, *self._announcements(lowest, self._peers.other_forms)]
             strict = () if self._strict is None else self._strict.strict_notices()
             if strict and any(lowest.values()) and self._peers.all_know(BeginStrict):  # 0: a member is not up
                 notice += strict

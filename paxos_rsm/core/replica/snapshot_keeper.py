@@ -1,8 +1,8 @@
 """Takes snapshots, fetches them from peers, and installs them. The :class:`SnapshotHost` is the ``ReplicaLoop``.
 
 The host does the work on files in small pieces, between which the server continues to vote and to apply slots. While a
-fetched snapshot is restored, the server still votes. Linearizable reads wait, and other reads see the old state if the
-state machine supports that.
+fetched snapshot is restored, the server still votes, and reads wait or fail. A SimpleMachine is the exception: it is
+called by one thread only, so its ``load`` blocks the server.
 
 A snapshot is checked and durable before the log records that it may start later, and then drops slots. So a crash
 leaves one state and a log that continues it (rule 7). If another program deletes the snapshot, the keeper takes a new
@@ -23,6 +23,7 @@ from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.core.replica.replica import Replica
 from paxos_rsm.core.replica.transfer import DropSnapshots, FinishFetch, ReadPart, SnapshotTask, WritePart
 from paxos_rsm.errors import DiskFull, InvariantViolation, MachineFailed, SnapshotDamaged
+from paxos_rsm.machines.slices import preloaded
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +35,7 @@ T = TypeVar("T")
 Work: TypeAlias = Callable[[], Any]
 Done: TypeAlias = Callable[..., None]
 """Called with the result of some work and, if it failed, with the error."""
-Outcome: TypeAlias = SnapshotInfo | DiskFull | SnapshotDamaged | None
+Outcome: TypeAlias = SnapshotInfo | DiskFull | SnapshotDamaged | MachineFailed | None
 """Result of a requested snapshot. None if nothing was applied since the last one."""
 
 
@@ -88,19 +89,28 @@ class SnapshotKeeper:
         """After a loss of files: the lowest slot that a new snapshot must cover to replace them."""
         self.saving = 0
         """Number of jobs that may have to save a lost state. Votes wait while there is one."""
+        self.failure = ""
+        """How the state machine failed in the last snapshot. If it is set, the keeper retries."""
         self.taking = False
         self.installing = False
         """Whether the state is being replaced, so that the state machine must not be queried."""
 
-    def restore(self) -> None:
-        """Restores the snapshot that the log continues from, if there is one. The caller has verified it."""
+    def read_base(self) -> Iterator[bytes]:
+        """Yields the slices of the snapshot that the log continues from, if any. The caller has verified it."""
+        if slot := self._base_slot:
+            yield from self._store.read(slot, was_checked=True)[1]
+
+    def restore(self, slices: Iterator[bytes]) -> None:
+        """Restores the slices of :meth:`read_base`."""
+        if slot := self._base_slot:
+            size = next(info.bytes for info in self._store.infos() if info.slot == slot)
+            self._replica.machine.restore(slices)
+            self._replica.snapshot_policy.restored(slot, size)
+
+    @property
+    def _base_slot(self) -> Slot:
         node = self._replica.node
-        slot = node.released_through
-        if node.waits_for_state or not slot:
-            return
-        size = next(info.bytes for info in self._store.infos() if info.slot == slot)
-        self._replica.machine.restore(self._store.read(slot, was_checked=True)[1])
-        self._replica.snapshot_policy.restored(slot, size)
+        return 0 if node.waits_for_state else node.released_through
 
     def resume(self) -> None:
         fetched = self._store.partial()
@@ -110,7 +120,9 @@ class SnapshotKeeper:
 
     def tick(self) -> None:
         """Takes a snapshot if one is due. Called at most once per tick."""
-        if self._replica.node.ticks.now >= self._retry_at and self._replica.snapshot_policy.is_due:
+        if self._replica.node.ticks.now >= self._retry_at and (
+            self.failure or self._replica.snapshot_policy.is_due
+        ):
             self.take()
 
     def take(self, done: Callable[[Outcome], None] = lambda outcome: None) -> None:
@@ -125,24 +137,20 @@ class SnapshotKeeper:
             self._run(self._take())
 
     async def _take(self) -> None:
-        """Writes a snapshot piece by piece, and reports the outcome to all who wait for it."""
+        """Takes a snapshot, and reports the outcome to all who wait for it."""
         replica = self._replica
         outcome: Outcome = None
-        base, slices = replica.snapshot_policy.begin()
-        pieces = self._host.cut(slices)
-        meta = SnapshotMeta(self._cluster_id, base.slot, base.changed_in, base.configuration)
         try:
-            with closing(slices):
-                writer = await self._on_files(partial(self._store.begin, meta))
-                for piece in pieces:
-                    await self._on_files(partial(writer.write, piece))
-                info = await self._on_files(writer.finish)
-        except (DiskFull, SnapshotDamaged) as error:
+            info = await self._write_snapshot()
+        except (DiskFull, SnapshotDamaged, MachineFailed) as error:
             outcome = error
             self._retry_at = replica.node.ticks.now + RETRY_MS // replica.settings.tick_ms
-            is_full = isinstance(error, DiskFull)
-            self._host.report("no space for a snapshot" if is_full else "a new snapshot is gone", error)
+            event = "no space for a snapshot" if isinstance(error, DiskFull) else "a new snapshot is gone"
+            if isinstance(error, MachineFailed):
+                event, self.failure = "the state machine cannot take a snapshot", str(error)
+            self._host.report(event, error)
         else:
+            self.failure = ""
             # If the state was found to be wrong meanwhile, the snapshot is wrong, too.
             if not self.installing:
                 outcome = info
@@ -152,6 +160,21 @@ class SnapshotKeeper:
         until_taken, self._until_taken = self._until_taken, []
         for done in until_taken:
             done(outcome)
+
+    async def _write_snapshot(self) -> SnapshotInfo:
+        """Writes a snapshot piece by piece. After an error, no file is left."""
+        base, slices = self._replica.snapshot_policy.begin()
+        pieces = self._host.cut(slices)
+        meta = SnapshotMeta(self._cluster_id, base.slot, base.changed_in, base.configuration)
+        with closing(slices):
+            writer = await self._on_files(partial(self._store.begin, meta))
+            try:
+                for piece in pieces:
+                    await self._on_files(partial(writer.write, piece))
+            except MachineFailed:
+                await self._on_files(writer.abort)
+                raise
+            return await self._on_files(writer.finish)
 
     def check_files(self, done: Callable[[], object] = lambda: None) -> None:
         """Takes a snapshot if another program has deleted or changed the newest one. Then calls ``done``."""
@@ -339,17 +362,25 @@ class SnapshotKeeper:
             return
         replica.node.wait_for_state(True)
         self._begin_installing()
-        await self._on_files(partial(self._restore_fetched, info, slices))
+        if replica.machine.restores_on_loop:
+            replica.machine.restore(
+                await self._on_files(partial(self._read_fetched, info, slices, preloaded))
+            )
+        else:
+            await self._on_files(partial(self._read_fetched, info, slices, replica.machine.restore))
+        self.failure = ""
         replica.installed(Base(meta.slot, meta.changed_in, meta.configuration), info.bytes)
         self.installing = False
         self._host.installing(False)
         replica.answer_from_snapshot()
         self._host.report("installed a snapshot", info)
 
-    def _restore_fetched(self, info: SnapshotInfo, slices: Iterator[bytes]) -> None:
-        """Restores the state. Raises SnapshotDamaged, and sets the file aside, if it has changed since the fetch."""
+    def _read_fetched(
+        self, info: SnapshotInfo, slices: Iterator[bytes], read: Callable[[Iterator[bytes]], T]
+    ) -> T:
+        """Returns ``read(slices)``. Raises SnapshotDamaged, and sets the file aside, if it changed after the fetch."""
         try:
-            self._replica.machine.restore(slices)
+            return read(slices)
         except (MachineFailed, SnapshotDamaged) as error:
             if newest_valid_snapshot(self._store, info.slot) is None:
                 raise SnapshotDamaged(f"the snapshot {info.path} has changed since it was fetched") from error

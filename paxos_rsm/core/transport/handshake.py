@@ -40,6 +40,8 @@ from paxos_rsm.core.paxos.messages import Accepted, Message, Promise, StateDiges
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
 from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.machines.internal import BeginStrict
+from paxos_rsm.machines.kinds import describe_kind
+from paxos_rsm.machines.version_floor import version_in
 from paxos_rsm.util.structs import mutable, record
 
 PROTOCOL_VERSIONS = (1,)
@@ -101,6 +103,10 @@ class Hello:
     """The highest such number that each peer has reported to it; the transport sets it."""
     log_samples: Mapping[Slot, int] = field(default_factory=dict)
     """Checksums of some decided entries (core/replica/forked_logs.py). Empty for a version without them."""
+    machine_kind: str = ""
+    """A MachineKind. Empty for a release without this field, which is accepted."""
+    machine_version_min: int = 0
+    """The lowest version of a raw state machine that may run its log (machines/version_floor.py)."""
     level_min: int = 0
     """The level that a peer needs to execute this server's log. It is not sent."""
     ancestors: tuple[int, ...] = ()
@@ -307,6 +313,8 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
             f"{mine.level_min}), so its state would differ: upgrade paxos-rsm there, and start it again",
             True,
         )
+    if refusal := _check_machine(mine, theirs, is_outsider):
+        return refusal
     if member.member_id == mine.member.member_id:
         return Refusal(
             RefusalReason.NOT_A_MEMBER,
@@ -349,6 +357,24 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
             "seconds. Otherwise two servers run on copies of one data directory: stop the one on the copy",
             False,
         )
+    return None
+
+
+def _check_machine(mine: Hello, theirs: Hello, is_outsider: bool) -> Refusal | None:
+    """Refuses a state machine of another kind, or one whose version is too old for the log."""
+    who, version = _who(theirs.member), version_in(theirs.machine_versions)
+    if mine.machine_kind and theirs.machine_kind not in ("", mine.machine_kind):
+        text = (
+            f"{who} runs {describe_kind(theirs.machine_kind)}, but {mine.member.name!r} runs "
+            f"{describe_kind(mine.machine_kind)}. Start all members with the same state machine"
+        )
+        return Refusal(RefusalReason.VERSION, text, is_outsider)
+    if version < mine.machine_version_min:
+        text = (
+            f"{who} runs version {version} of the state machine, but the cluster's log needs version "
+            f"{mine.machine_version_min}. Install the newer code there, and start it again"
+        )
+        return Refusal(RefusalReason.VERSION, text, True)
     return None
 
 
@@ -419,6 +445,8 @@ _SAME = (
     "restored_from",
     "level",
     "durable_record",
+    "machine_kind",
+    "machine_version_min",
 )
 """Fields of a Hello that are the same in protobuf."""
 
@@ -454,7 +482,7 @@ def hello_from_pb(message: pb.Hello) -> Hello:
     lists += [message.machine_versions, message.machine_forms, message.log_samples]
     if max(map(len, lists)) > LIST_ITEMS_MAX:
         raise MalformedMessage(f"a Hello has a list of more than {LIST_ITEMS_MAX} items")
-    texts = (member.name, member.peer_url, *member.client_urls, message.restored_from)
+    texts = (member.name, member.peer_url, *member.client_urls, message.restored_from, message.machine_kind)
     if any(len(text) > TEXT_CHARS_MAX for text in texts):
         raise MalformedMessage(f"a Hello has a text of more than {TEXT_CHARS_MAX} characters")
     return Hello(

@@ -18,7 +18,7 @@ from paxos_rsm.core.replica.roster import InitialCluster
 from paxos_rsm.core.replica.snapshot_keeper import Done, Work, newest_valid_snapshot
 from paxos_rsm.core.replica.surroundings import Clock, Peers
 from paxos_rsm.core.wal.segments import SegmentLog
-from paxos_rsm.errors import DiskFull
+from paxos_rsm.errors import DiskFull, MachineFailed
 from paxos_rsm.lab.checks.executions import Executions, WatchedMachine
 from paxos_rsm.lab.checks.oracle import DiskModel, Oracle
 from paxos_rsm.lab.engine.failure import Broken
@@ -110,8 +110,8 @@ class CheckedLoop(ReplicaLoop):
     def feed(self, action: Callable[..., object], *arguments: Any) -> None:
         self._feed(action, *arguments)
 
-    def _restore(self) -> None:
-        super()._restore()
+    def _restore(self, slices: Iterator[bytes]) -> None:
+        super()._restore(slices)
         if self.replica.machine.applied_slot:
             self._expect_base()
         self._host.knows_diverged = False
@@ -275,6 +275,8 @@ class CheckedLoop(ReplicaLoop):
 
     def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
         self._host.count(event)
+        if isinstance(detail, MachineFailed):  # a retry would hide the bug
+            raise detail.__cause__ or detail
         if isinstance(detail, DiskFull):
             self._waive_state_check()
 

@@ -8,6 +8,7 @@ from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.replica import Effects
+from paxos_rsm.errors import MachineFailed
 from paxos_rsm.lab.checks.oracle import DiskModel, Oracle
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.world.base import WorldBase
@@ -43,11 +44,16 @@ class ProtocolRules:
             for slot, digest in loop.replica.machine.digests()[-1:]:
                 oracle.digest(node, slot, digest)
 
+        def check_snapshot(_event: str, detail: object = None) -> None:
+            if isinstance(detail, MachineFailed):  # a retry would hide the bug
+                loop.on_failed(detail)
+
         self._check(oracle.recovered, disk, directory.recovered)
         self._intercept(log, "append", before=lambda writes: disk.unsynced.extend(writes))
         self._intercept(log, "append", after=lambda writes: oracle.appended(disk, writes))
         self._intercept(log, "sync", after=lambda: oracle.synced(disk))
         self._intercept(loop.network, "send", before=lambda sent: oracle.says(node, boot_count, disk, sent))
+        self._intercept(loop, "report", after=check_snapshot)
         self._intercept(loop.replica, "apply", before=check_entries, after=check_digest)
 
     def _intercept(self, target: Any, name: str, before: _Hook = None, after: _Hook = None) -> None:

@@ -35,6 +35,7 @@ from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.joining import check_name, renamed
+from paxos_rsm.server.bootstrap.machine_kind import check_rescue, kind_of
 from paxos_rsm.util.structs import record
 
 _SLOTS_LISTED_MAX = 5
@@ -188,11 +189,16 @@ class Survivor:
                 "give the server's usual settings."
             )
 
+    def check(self, machine: StateMachine) -> None:
+        """Raises ConfigError unless ``machine`` is the one that wrote this directory."""
+        check_rescue(self._directory, machine)
+
     def force(self, machine: StateMachine, bump: int = 0) -> Identity:
         """Starts a new cluster in the directory, and raises the revision of a store by ``bump``.
 
         Raises ConfigError, MachineFailed, LogIOError or DiskFull.
         """
+        self.check(machine)
         directory, files = self._directory, self._files
         old, replayed = directory.identity, self._replay(machine)
         if bump and isinstance(machine, KeyValueMachine):
@@ -204,6 +210,8 @@ class Survivor:
             self._config.name,
             incarnation,
             joined=True,
+            machine_kind=kind_of(machine),
+            machine_version=max(old.machine_version, replayed.version_floor.version),
             restored_from=directory.identity.restored_from,
             ancestors=lineage((old.cluster_id, *handed_down(old.ancestors, old.incarnation))),
         )

@@ -1,0 +1,63 @@
+"""Keeps old code of a raw state machine from running a newer log."""
+
+from collections.abc import Mapping, Sequence
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.base import (
+    CLOCK,
+    VERSION,
+    FormedStateMachine,
+    StateMachine,
+    TimedStateMachine,
+    Timeout,
+    VersionedStateMachine,
+)
+
+FIRST_VERSION = 1
+"""The version of code that declares none."""
+CLOCK_MS_MIN = 10**12
+"""Lowest value that counts as a time of day, in milliseconds since 1970."""
+
+
+def version_in(versions: Mapping[int, int]) -> int:
+    return max(FIRST_VERSION, versions.get(VERSION, FIRST_VERSION))
+
+
+def version_of(machine: StateMachine) -> int:
+    return version_in(machine.versions if isinstance(machine, VersionedStateMachine) else {})
+
+
+class VersionFloor:
+    """The lowest version of the code that may run this cluster's log: the highest VERSION known to be in it.
+
+    After that entry, a command may have a meaning that older code lacks. Snapshots do not contain the floor, so the
+    server keeps it in its identity (``server/bootstrap/machine_kind.py``). It never decreases. It does not apply to
+    a machine with forms, because the forms decide which code may run.
+    """
+
+    def __init__(self, machine: StateMachine) -> None:
+        self.version = FIRST_VERSION
+        self._name = type(machine).__qualname__
+        self._own_version = version_of(machine)
+        self._has_forms = isinstance(machine, FormedStateMachine)
+        self._may_own_timer = isinstance(machine, TimedStateMachine) and not isinstance(
+            machine, VersionedStateMachine
+        )
+        """Whether the machine may use the number VERSION for an ordinary timer."""
+
+    def raise_to(self, version: int) -> None:
+        self.version = max(self.version, version)
+
+    def apply(self, timeouts: Sequence[Timeout], slot: int) -> None:
+        """Notes the version among the timeouts of a frame. Raises MachineFailed if this code is older."""
+        is_notice = timeouts[0].timer == CLOCK and timeouts[0].armed >= CLOCK_MS_MIN
+        if self._has_forms or (self._may_own_timer and not is_notice):
+            return
+        logged = max((each.armed for each in timeouts if each.timer == VERSION), default=FIRST_VERSION)
+        if logged > self._own_version:
+            raise MachineFailed(
+                f"slot {slot} needs version {logged} of the state machine {self._name}, but this code is version "
+                f"{self._own_version}. Install the newer code, delete the file `machine` in the data directory, and "
+                "start the server again"
+            )
+        self.raise_to(logged)

@@ -1,0 +1,80 @@
+"""Refuses a state machine of another kind, or of an older version, than the one that wrote a data directory.
+
+Such a machine would replay the log into a wrong state, and its next snapshot would make that permanent. The identity
+records the kind and the version. Releases up to 0.5.0 drop both, and the next start of a later one records them again.
+"""
+
+import logging
+
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.machines.kinds import MachineKind, describe_kind
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor, version_of
+from paxos_rsm.server.bootstrap.machine_code import NAME, recorded_raw_class
+
+log = logging.getLogger(__name__)
+
+
+def kind_of(machine: StateMachine) -> MachineKind:
+    if isinstance(machine, KeyValueMachine):
+        return MachineKind.STORE
+    return MachineKind.OBJECT if isinstance(machine, EffectStateMachine) else MachineKind.RAW
+
+
+def has_entries(directory: DataDirectory) -> bool:
+    """Whether the log had entries when it was opened. Until it has, the kind may change."""
+    return bool(directory.recovered.slots or directory.recovered.compacted_through)
+
+
+def check_start(directory: DataDirectory, machine: StateMachine) -> None:
+    """Raises ConfigError if ``machine`` must not replay the log of this directory."""
+    if not has_entries(directory):
+        return
+    identity = directory.identity
+    kind, evidence = identity.machine_kind, ""
+    # A snapshot refuses another kind by itself, and a start that it has refused leaves a misleading record.
+    if not kind and directory.snapshots.newest() is None and (name := recorded_raw_class(directory)):
+        kind, evidence = MachineKind.RAW, f". According to {directory.path}/{NAME}, that is {name}"
+    if kind and kind != kind_of(machine):
+        raise ConfigError(
+            f"the data directory {directory.path} belongs to {describe_kind(kind)}, but this server runs "
+            f"{describe_kind(kind_of(machine))}. Start it with the state machine that wrote the data{evidence}"
+        )
+    if version_of(machine) < identity.machine_version:
+        raise ConfigError(
+            f"the data directory {directory.path} needs version {identity.machine_version} of the state machine, but "
+            f"{type(machine).__qualname__} is version {version_of(machine)}. Install the newer code. To go back, "
+            "restore a backup from before the upgrade"
+        )
+
+
+def check_rescue(directory: DataDirectory, machine: StateMachine) -> None:
+    """Like :func:`check_start`, but a raw class must also have its recorded name, because a rescue deletes the log.
+
+    The module may differ: a program that embeds its server may have defined the class in ``__main__``.
+    """
+    recorded, name = recorded_raw_class(directory), type(machine).__name__
+    if kind_of(machine) is MachineKind.RAW and recorded and recorded.rpartition(".")[2] != name:
+        raise ConfigError(
+            f"the state machine {recorded} wrote {directory.path}, but --machine names {name}. Correct --machine. "
+            f"If the class was only renamed, delete {directory.path}/{NAME}"
+        )
+    check_start(directory, machine)
+
+
+def record_kind(directory: DataDirectory, machine: StateMachine) -> None:
+    try:
+        if directory.identity.machine_kind != kind_of(machine):
+            directory.change_identity(machine_kind=kind_of(machine))
+    except OSError as error:  # a full disk must not keep a server from starting
+        log.warning("cannot record the kind of the state machine: %s", error)
+
+
+def record_version(directory: DataDirectory, floor: VersionFloor) -> None:
+    """Makes the floor durable. Runs on the threads of the log and of the snapshots. Raises OSError."""
+    # A loop, because the other thread may have overwritten a newer value with an older one.
+    while floor.version > max(FIRST_VERSION, directory.identity.machine_version):
+        directory.change_identity(machine_version=floor.version)

@@ -1,0 +1,135 @@
+"""A data directory and its peers refuse another kind of state machine, and code that is too old."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from itertools import permutations
+
+import pytest
+
+from examples.counter import Counter
+from examples.inventory import Inventory
+from paxos_rsm.core.datadir.identity import read_identity, write_identity
+from paxos_rsm.errors import ConfigError, MachineFailed, RefusedByCluster
+from paxos_rsm.machines.base import VERSION, Timeout
+from tests.stage import Stage, settle, simulated, staged, staged_cluster
+from tests.support.tallies import SecondTally, Tally, TimedTally
+
+pytestmark = simulated
+
+
+def store():
+    return None
+
+
+@asynccontextmanager
+async def restarted(stage, machine):
+    await stage.server.stop(0)
+    again = Stage(stage.host, stage.config, machine)
+    await again._start()
+    try:
+        yield again
+    finally:
+        await again.server.stop(0)
+
+
+async def check_refused(stage, machine, error, word):
+    with pytest.raises(error, match=word):
+        async with restarted(stage, machine) as again:
+            await again.server.wait()
+
+
+async def stop_without_snapshot(stage):
+    await asyncio.sleep(1)
+    stage.server._code = None
+    await stage.server.stop(0)
+
+
+def identity_of(stage):
+    return read_identity(stage.host.files, "/data")
+
+
+def drop_record(stage):
+    """Leaves the identity as release 0.5.0 does."""
+    write_identity(stage.host.files, "/data", replace(identity_of(stage), machine_kind="", machine_version=0))
+
+
+@pytest.mark.parametrize(("right", "wrong"), list(permutations([store, Inventory, Tally], 2)))
+async def test_another_kind_is_refused_and_does_no_harm(right, wrong):
+    async with staged(right()) as stage:
+        await check_refused(stage, wrong(), ConfigError, "--machine")
+        async with restarted(stage, right()) as again:
+            assert again.machine.digest() == stage.machine.digest()
+
+
+async def test_the_kind_survives_the_documented_repair_and_allows_another_name():
+    async with staged(Tally()) as stage:
+        await stage.server.submit(b"5")
+        await stop_without_snapshot(stage)
+        stage.host.files.remove("/data/machine")
+        await check_refused(stage, store(), ConfigError, "--machine")
+        async with restarted(stage, Counter()) as again:
+            assert await again.server.query(b"") == b"5"
+
+
+async def test_an_old_directory_without_a_snapshot_believes_its_record_of_the_code():
+    async with staged(Tally()) as stage:
+        await stop_without_snapshot(stage)
+        drop_record(stage)
+        await check_refused(stage, store(), ConfigError, "Tally")
+
+
+async def test_an_old_directory_adopts_the_kind_of_its_first_successful_start():
+    async with staged() as stage:
+        await stage.replica.admin.take_snapshot()
+        await stage.server.stop(0)
+        drop_record(stage)
+        await check_refused(stage, Tally(), MachineFailed, r"Tally\.load")
+        async with restarted(stage, store()):
+            assert identity_of(stage).machine_kind == "store"
+
+
+async def test_the_version_is_durable_before_a_snapshot_covers_it():
+    async with staged(SecondTally()) as stage:
+        stage.loop.directory.log.before_append = lambda writes: None
+        await stage.server.submit(b"5")
+        await stage.replica.admin.take_snapshot()
+        assert identity_of(stage).machine_version == 2
+        await check_refused(stage, Tally(), ConfigError, "version 2")
+
+
+@pytest.mark.parametrize("old", [Tally, TimedTally])
+async def test_code_without_versions_stops_at_version_2_in_the_log(old):
+    async with staged(SecondTally()) as stage:
+        await stage.server.submit(b"5")
+        await stop_without_snapshot(stage)
+        drop_record(stage)
+        await check_refused(stage, old(), MachineFailed, "version 2")
+
+
+async def test_code_without_versions_may_use_that_number_for_a_timer():
+    async with staged(TimedTally()) as stage:
+        stage.run_out(Timeout(VERSION, 7))
+        assert await stage.server.submit(b"5") == b"5"
+
+
+async def test_peers_refuse_old_code_and_then_tell_the_new_code_their_version(monkeypatch):
+    async with staged_cluster(3, SecondTally) as (first, _, last):
+        await first.server.submit(b"5")
+        await settle()
+        await last.server.stop(0)
+        drop_record(last)
+        with monkeypatch.context() as patch:
+            patch.setattr(SecondTally, "__init__", lambda self: None)
+            await check_refused(last, SecondTally(), RefusedByCluster, "version 2")
+        async with restarted(last, SecondTally()) as again:
+            assert await again.server.query(b"") == b"5"
+            assert again.loop.hello().machine_version_min == 2
+
+
+async def test_a_member_may_go_back_until_all_have_the_new_version():
+    async with staged_cluster(3, Tally) as (_, _, last):
+        async with restarted(last, SecondTally()) as upgraded:
+            await upgraded.server.submit(b"5")
+        async with restarted(last, Tally()) as again:
+            assert await again.server.submit(b"1") == b"6"
