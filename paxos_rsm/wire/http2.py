@@ -192,6 +192,14 @@ class Connection(SendingHalf):
             self.forget(stream)
             stream.was_reset(ErrorCode.CANCEL, self.failed, never_processed=False)
 
+    def detach(self) -> None:
+        """Drops the references to the owner and to ended streams, which refer back. Nothing is sent afterwards."""
+        self.send = lambda data: None
+        self.on_more = self.on_capacity = self.on_pong = self.on_strikes = self.serve_http = None
+        for queue in (self.ready, self.waiting, self.packed):
+            if queue:
+                queue.clear()
+
     # ---- receiving -----------------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:

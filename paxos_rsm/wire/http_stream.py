@@ -6,6 +6,7 @@ response ends when it closes the transport.
 """
 
 import asyncio
+import weakref
 from typing import Any
 
 from paxos_rsm.wire.header_blocks import CONNECTION_FIELDS, Field, Head, encode_fields
@@ -20,7 +21,7 @@ WINDOW_BYTES = 256 * 1024
 class HttpStream(Stream):
     """A stream with one request. Replaces the stream with the same id."""
 
-    __slots__ = ("_body_left", "_is_chunked", "_transport")
+    __slots__ = ("__weakref__", "_body_left", "_is_chunked", "_transport")
 
     def __init__(self, connection: Connection, replaced: Stream, outer: asyncio.BaseTransport) -> None:
         super().__init__(connection, replaced.id)
@@ -83,7 +84,8 @@ class _StreamTransport(asyncio.Transport):
 
     def __init__(self, stream: HttpStream, outer: asyncio.BaseTransport) -> None:
         super().__init__()
-        self._stream = stream
+        self._stream: HttpStream = weakref.proxy(stream)
+        """The stream owns this transport, and may be gone once the transport is closing."""
         self._outer = outer
         self._protocol: Any = None
         self._head: bytes | None = b""
@@ -109,6 +111,7 @@ class _StreamTransport(asyncio.Transport):
         if not self._is_closing:
             self._is_closing = True
             asyncio.get_running_loop().call_soon(self._protocol.connection_lost, error)
+            self._protocol, self._is_paused = None, False  # the protocol refers to this transport
 
     # ---- for the protocol ----------------------------------------------------------------------------------
 
@@ -125,7 +128,7 @@ class _StreamTransport(asyncio.Transport):
                     return
                 self._head = None
                 self._stream.send_head(encode_fields(_to_http2_fields(head)))
-            if not body or self._stream.send_data(body) or self._is_paused:
+            if not body or self._stream.send_data(body) or self._is_paused or self._is_closing:
                 return
         except StreamGone:
             return  # the client has left
@@ -161,7 +164,8 @@ class _StreamTransport(asyncio.Transport):
 
     def resume_reading(self) -> None:
         self._is_reading = True
-        self._stream.taken()
+        if not self._is_closing:
+            self._stream.taken()
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = protocol

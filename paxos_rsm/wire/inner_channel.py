@@ -85,6 +85,7 @@ class _InnerEnd(asyncio.Transport):
             self._is_closing = True
             self._loop.call_soon(self.protocol.connection_lost, None)
             self._loop.call_soon(self.other.close)
+            del self.other  # breaks the reference cycle
 
     abort = close
 

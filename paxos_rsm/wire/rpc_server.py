@@ -112,9 +112,9 @@ class RpcServer:
         for end in list(self._ends):
             for stream in list(end.core.streams.values()):
                 if isinstance(stream, ServerCall):
-                    stream.fail(StatusCode.UNAVAILABLE, "this server is shutting down")
                     if stream.task is not None:
                         tasks.append(stream.task)
+                    stream.fail(StatusCode.UNAVAILABLE, "this server is shutting down")
             end.close()
         if tasks:
             await asyncio.wait(tasks, timeout=CLOSE_S)

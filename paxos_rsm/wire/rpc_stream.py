@@ -214,7 +214,7 @@ class RpcStream(Stream):
         """Returns the next message, or None after the last one. Raises RpcError if the stream ended early."""
         while not self._messages:
             if self.error is not None:
-                raise self.error
+                raise self.error.copy()
             if self.is_complete:
                 return None
             self._reader = asyncio.get_running_loop().create_future()
@@ -249,7 +249,7 @@ class RpcStream(Stream):
     def write_nowait(self, message: bytes, *, end: bool = False) -> bool:
         """Sends a message. Returns False if it is queued: then wait for :meth:`drained` before the next one."""
         if self.error is not None:
-            raise self.error
+            raise self.error.copy()
         if len(message) <= JOINED_BYTES_MAX:
             return self.send_data(prefixed(message), end=end)
         self.send_data(_prefix(0, len(message)))
@@ -261,7 +261,7 @@ class RpcStream(Stream):
             if not self.write_nowait(message):
                 await self.drained()
         except StreamGone as gone:
-            raise self.error or RpcError(StatusCode.INTERNAL, str(gone)) from None
+            raise (self.error or RpcError(StatusCode.INTERNAL, str(gone))).copy() from None
 
     async def drained(self) -> None:
         """Waits until no data is queued. Raises RpcError if the stream has ended."""
@@ -272,7 +272,7 @@ class RpcStream(Stream):
             finally:
                 self._writer = None
         if self.error is not None:
-            raise self.error
+            raise self.error.copy()
 
     def all_sent(self) -> None:
         if self._writer is not None and not self._writer.done():

@@ -23,6 +23,7 @@ from paxos_rsm.wire.http2_frames import PREFACE, ErrorCode
 from paxos_rsm.wire.http2_streams import Stream
 from paxos_rsm.wire.http_stream import HttpStream
 from paxos_rsm.wire.limits import Limits
+from paxos_rsm.wire.transport_cycles import break_cycles, socket_transport
 
 Fallback: TypeAlias = Callable[[], asyncio.BaseProtocol]
 """Makes the protocol of a connection whose first bytes are not HTTP/2, or of a request that is not gRPC."""
@@ -63,6 +64,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         self.core.on_more = self._flush_soon
         self.core.on_strikes = self._check_strikes
         self.transport: asyncio.Transport | None = None
+        self._socket_transport: object = None
         self.is_lost = False
         self.received_bytes = 0
         self.sent_bytes = 0
@@ -91,6 +93,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         self._now = clock_of(self._loop)
         self._buffer = _read_buffer.buffer
         self.transport = cast(asyncio.Transport, transport)
+        self._socket_transport = socket_transport(transport)
         # Data that the kernel does not accept stays in the streams, where a small message can overtake a large one.
         # The limit is 1 and not 0, because asyncio's TLS transport would never resume writing with 0.
         self.transport.set_write_buffer_limits(high=1)
@@ -162,8 +165,16 @@ class SocketEnd(asyncio.BufferedProtocol):
         why = mismatch(error)
         reason = f"the connection was lost: {error}" if error else "the connection was closed"
         self.core.lost(why or reason, is_mismatch=bool(why))
-        if self._on_lost is not None:
-            self._on_lost(self)
+        break_cycles(self._socket_transport)
+        self._detach()
+
+    def _detach(self) -> None:
+        """Tells the owner that this end has lost its socket, and breaks the reference cycles."""
+        self.core.detach()
+        self.transport = self._socket_transport = None
+        on_lost, self._on_lost = self._on_lost, None
+        if on_lost is not None:
+            on_lost(self)
 
     # ---- for the owner -------------------------------------------------------------------------------------
 
@@ -187,6 +198,8 @@ class SocketEnd(asyncio.BufferedProtocol):
         if self.transport is not None and not self.is_lost:
             self.core.lost(reason)
             self.transport.abort()
+        else:
+            self.core.detach()  # an end that was never connected gets no `connection_lost`
 
     # ---- sending -------------------------------------------------------------------------------------------
 
@@ -245,8 +258,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         if self._timer is not None:
             self._timer.cancel()
         self.received_bytes = 0  # the bytes belong to the other protocol
-        if self._on_lost is not None:
-            self._on_lost(self)
+        self._detach()
         protocol = fallback()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)

@@ -120,6 +120,7 @@ class TlsListener:
                 ssl_handshake_timeout=HANDSHAKE_S,
             )
         except (OSError, TimeoutError) as error:
+            error.__traceback__ = None  # asyncio's frames refer to the error
             connection.close()
             if why := _why_refused(handshake.refusal or error, handshake.has_begun):
                 self._tls.on_refused(host, why)

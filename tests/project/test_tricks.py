@@ -52,6 +52,7 @@ ALLOWED = {
         "revocation needs the verified chain, which is public only from Python 3.13",
     ),
     "wire/tls_listener.py": (PRIVATE, "32 KiB per TLS connection instead of 256; asyncio has no setting"),
+    "wire/transport_cycles.py": (PRIVATE, "each closed transport would stay until a full garbage collection"),
     # Replicated objects
     "objects/machine/calls.py": (FRAMES, "names the user's line in an error"),
     "objects/state/stack.py": (CTYPES, "the documented depth of calls, on every version of Python"),

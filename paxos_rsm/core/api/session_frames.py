@@ -123,7 +123,9 @@ class SessionFrames:
         self._is_admitted = True
         self._resume_reading()
 
-    def leave_line(self) -> None:
+    def close(self) -> None:
+        """Leaves the line, and drops the reference to the stream, which refers back."""
+        self._resume_reading = lambda: None
         self._intake.line.leave(self)
 
     def release_below(self, end_seq: int) -> None:

@@ -24,6 +24,7 @@ from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.memory_budget import TOO_SLOW, Allocation, MemoryBudget
 from paxos_rsm.wire.socket_end import peer_name
+from paxos_rsm.wire.transport_cycles import break_cycles, socket_transport
 
 HEAD_BYTES_MAX = 16 * 1024
 """Maximum size of a request's line and headers."""
@@ -152,6 +153,7 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
+        self._socket_transport = socket_transport(transport)
         if transport.get_extra_info("socket").fileno() > self._descriptor_max:
             self.transport.abort()
             return
@@ -193,6 +195,7 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._connections.discard(self)
+        break_cycles(self._socket_transport)
         task, self.task = self.task, None  # its exception refers to the body and to this connection
         if task is not None:
             task.cancel()
@@ -230,6 +233,7 @@ class HttpConnection(asyncio.Protocol):
                 if self._http.trailing_data[0]:
                     await asyncio.sleep(0)  # other work gets its turn before the next request
         except h11.RemoteProtocolError as error:
+            error.__traceback__ = None  # h11's frames refer to the error
             received, _ = self._http.trailing_data
             message = f"This port speaks HTTP/1.1, and gRPC over HTTP/2. This request is neither: {error}."
             text = NOT_TLS if received.startswith(TLS_HANDSHAKE) else message
@@ -273,7 +277,8 @@ class HttpConnection(asyncio.Protocol):
                     await asyncio.sleep(0)  # other work gets its turn
                 elif event is h11.NEED_DATA and not part:
                     await self._until_more()
-        except h11.RemoteProtocolError:
+        except h11.RemoteProtocolError as error:
+            error.__traceback__ = None  # h11's frames refer to the error
             message = "the body of the request is not what its headers say that it is"
             raise StatusError(StatusCode.INVALID_ARGUMENT, message) from None
         if not part and self._ahead_bytes > AHEAD_BYTES_MAX >= len(self._http.trailing_data[0]):
