@@ -2,7 +2,7 @@
 
 The leader renews leases in its memory (``core/replica/timer_requests.py``). All keep-alives of a turn, of all streams,
 share a message to the leader and its check for reads. Leases that it cannot renew so are renewed by commands in the
-log.
+log. The log may have a backlog, so these keep-alives are also retried in memory, and the first answer counts.
 
 The check costs ten times as much as a renewal. So if there are many keep-alives, those of some milliseconds share it.
 """
@@ -10,6 +10,7 @@ The check costs ten times as much as a renewal. So if there are many keep-alives
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from paxos_rsm._proto import kv_pb2
@@ -18,8 +19,10 @@ from paxos_rsm.core.api.rpc import parse, status_of_error
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.lease_clients import LeaseClients
 from paxos_rsm.etcd.service_calls import EtcdCalls
+from paxos_rsm.etcd.store_leases import StoreLeases
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseKeepAlive
+from paxos_rsm.wire.codes import StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 IN_FLIGHT_MAX = 1_024
@@ -32,6 +35,9 @@ MANY = 16
 LATE_SHARE = 0.5
 """Share of the lease's time after which a response counts as late, because the lease may have expired since."""
 
+RETRY_S = 0.5
+"""Seconds after which a keep-alive that waits for the log is retried in the leader's memory."""
+
 
 class _KeepAlive:
     __slots__ = ("error", "lease", "response", "stream", "task")
@@ -43,6 +49,10 @@ class _KeepAlive:
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
         """Set while a command in the log renews the lease."""
+
+    @property
+    def is_open(self) -> bool:
+        return self.response is None and self.error is None and not self.stream.call.is_over
 
 
 class KeepAlives:
@@ -66,6 +76,7 @@ class KeepAlives:
         self._window_ends_at = 0.0
         self._is_busy = False
         """Whether the last window had many keep-alives."""
+        replica.timers.set_leases(StoreLeases(machine))
 
     def begin(self, call: ServerCall) -> None:
         stream = _KeepAliveCall(self, call)
@@ -123,7 +134,7 @@ class KeepAlives:
     def _renew(self, waiting: Sequence[_KeepAlive], *, is_checked: bool) -> None:
         leases = [each.lease for each in waiting]
         answer = partial(self._on_renewed, waiting, is_checked, self._calls.loop.time())
-        self._replica.timers.ask(leases, answer, restarts=True)
+        self._replica.timers.ask(leases, answer, restarts=True, done_early=partial(answer, is_early=True))
 
     def _on_renewed(
         self,
@@ -131,37 +142,58 @@ class KeepAlives:
         is_checked: bool,
         asked_at: float,
         remaining_ms: Sequence[int] | None,
+        *,
+        is_early: bool = False,
     ) -> None:
-        """Answers keep-alives from the leader's reply. Those that it has not renewed in time go through the log."""
+        """Answers keep-alives from the leader's reply. Those that it has not renewed in time go through the log.
+
+        ``is_early``: the local state is older than the reply, so it may lack a lease or have a former one with its ID.
+        """
         if remaining_ms is None or (self._calls.identities.is_on and not is_checked):
             # If access control was enabled meanwhile, the log refuses those who may not renew the lease.
             self._renew_in_log(waiting)
             return
         waited_s = self._calls.loop.time() - asked_at
-        lease_of, response_of = self._machine.lease, kv_pb2.LeaseKeepAliveResponse
         header = self._calls.headers.encode(self._machine.revision)
         not_renewed = []
         for keep_alive, left_ms in zip(waiting, remaining_ms, strict=True):
-            lease = lease_of(keep_alive.lease)
-            if lease is None:  # the response without a TTL says that the lease is gone
-                keep_alive.response = header + response_of(ID=keep_alive.lease).SerializeToString()
-            elif left_ms >= 0 and waited_s < LATE_SHARE * lease.ttl_s:
-                keep_alive.response = (
-                    header + response_of(ID=keep_alive.lease, TTL=lease.ttl_s).SerializeToString()
-                )
-                if keep_alive.stream.client is None:
-                    keep_alive.stream.client = self._calls.identities.client_of(keep_alive.stream.call)
-                self.clients.used(keep_alive.lease, keep_alive.stream.client)
+            if is_early:
+                ttl_s = left_ms // 1000  # the leader has rounded it up by less than a tick
+            elif lease := self._machine.lease(keep_alive.lease):
+                ttl_s = lease.ttl_s
+            else:
+                self._respond(keep_alive, header, 0)
+                continue
+            if left_ms >= 0 and waited_s < LATE_SHARE * ttl_s:
+                self._respond(keep_alive, header, ttl_s)
             else:
                 not_renewed.append(keep_alive)
         _write_responses(waiting)
         if not_renewed:
             self._renew_in_log(not_renewed)
 
-    def _renew_in_log(self, waiting: Iterable[_KeepAlive]) -> None:
+    def _respond(self, keep_alive: _KeepAlive, header: bytes, ttl_s: int) -> None:
+        """Sets the response, and stops waiting for the log. A TTL of 0 says that the lease is gone."""
+        stream, response = keep_alive.stream, kv_pb2.LeaseKeepAliveResponse(ID=keep_alive.lease, TTL=ttl_s)
+        keep_alive.response = header + response.SerializeToString()
+        if keep_alive.task is not None:
+            keep_alive.task.cancel()
+        if ttl_s:
+            if stream.client is None:
+                stream.client = self._calls.identities.client_of(stream.call)
+            self.clients.used(keep_alive.lease, stream.client)
+
+    def _renew_in_log(self, waiting: Sequence[_KeepAlive]) -> None:
         for each in waiting:
-            if not each.stream.call.is_over:
+            if each.is_open and each.task is None:
                 each.task = self._calls.loop.create_task(self._execute(each))
+        self._calls.loop.call_later(RETRY_S, self._retry_in_memory, waiting)
+
+    def _retry_in_memory(self, waiting: Sequence[_KeepAlive]) -> None:
+        with suppress(StatusError):  # the server is stopping
+            for each in waiting:
+                if each.is_open:
+                    self.add(each)
 
     async def _execute(self, keep_alive: _KeepAlive) -> None:
         try:
