@@ -44,7 +44,8 @@ spec:
     spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
+      # The two security contexts meet the Pod Security level "restricted".
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -54,6 +55,7 @@ spec:
         - name: paxos
           image: paxos-rsm # built from deploy/container/Containerfile
           args: [server]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           # A new cluster chooses a quota that fits the limit. An existing one needs twice its quota plus 512Mi.
           resources: {requests: {memory: 2Gi}, limits: {memory: 2Gi}}
           envFrom: [{configMapRef: {name: paxos}}]

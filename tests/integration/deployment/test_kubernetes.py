@@ -236,3 +236,17 @@ def test_the_manifest_has_known_settings_and_the_user_of_the_image(pods):
     assert pods.environment("paxos-0").keys() <= {option.env for option in OPTIONS} | of_commands
     assert pods.user == 10001
     assert "USER 10001:10001" in (ROOT / "deploy/container/Containerfile").read_text()
+
+
+def test_the_pods_meet_the_restricted_security_level():
+    (stateful_set,) = (
+        each for each in yaml.safe_load_all(MANIFEST.read_text()) if each["kind"] == "StatefulSet"
+    )
+    pod = stateful_set["spec"]["template"]["spec"]
+    assert not pod.keys() & {"hostNetwork", "hostPID", "hostIPC", "initContainers"}
+    assert all(volume.keys() == {"name", "secret"} for volume in pod["volumes"])
+    for container in pod["containers"]:
+        context = pod["securityContext"] | container["securityContext"]
+        assert (context["runAsNonRoot"], context["allowPrivilegeEscalation"]) == (True, False)
+        assert context["seccompProfile"] == {"type": "RuntimeDefault"}
+        assert context["capabilities"] == {"drop": ["ALL"]}

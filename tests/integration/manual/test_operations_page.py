@@ -1,11 +1,13 @@
 """The commands in docs/operate/ work, with local addresses and folders, on a cluster with objects, users and TLS."""
 
 import re
+import shlex
 import sys
+from contextlib import closing
 
 import pytest
 
-from paxos_rsm.testing import PortHolder
+from paxos_rsm.testing import LocalCluster, PortHolder
 from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
@@ -38,6 +40,7 @@ class Inventory(Replicated):
         self.stock[item] = self.stock.get(item, 0) + count
         return self.stock[item]
 """
+LOST_PASSWORD = "## The root password is lost"
 COUNT = "paxos-rsm call shop add bolt 0; paxos-rsm call carts/42 add bolt 0"
 
 
@@ -87,13 +90,14 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     def logged(output, words):
         eventually(lambda: words in output.read_text(), words)
 
-    def page(name):
-        return [typed(here(block.text)) for block in blocks(name) if not block.language]
+    def page(name, **part):
+        return [typed(here(block.text)) for block in blocks(name, **part) if not block.language]
 
     # The other blocks need systemd; tests/interop/test_three_machines_page.py runs them.
-    (doctor,), _, (verify,), (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,), (bundle,) = (
-        page("docs/operate/runbook.md")
+    (doctor,), _, (verify,), (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,) = page(
+        "docs/operate/runbook.md", end=LOST_PASSWORD
     )
+    ((bundle,),) = page("docs/operate/runbook.md", begin="## Asking for help")
     ((top,),) = page("docs/operate/monitoring.md")
     (regular,), (save,), (status,), trial, (restore,), (bumped,) = page("docs/operate/backup.md")
     members, (replace,), (add,), (join,) = page("docs/operate/members.md")
@@ -183,3 +187,23 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     terminal.start(force_for_good)
     assert terminal.type("paxos-rsm get greeting") == "greeting\nhello\n"
     assert terminal.type(COUNT) == "3\n5\n"
+
+
+def test_a_lost_root_password_is_reset_on_a_cluster_without_tls(tmp_path):
+    (certify, serve), (reset,) = (
+        typed(block.text) for block in blocks("docs/operate/runbook.md", LOST_PASSWORD, "## Asking for help")
+    )
+    with LocalCluster(3) as cluster, PortHolder() as holder:
+        port = str(holder.take(1)[0])
+        settings = {"endpoints": cluster["n1"].endpoint, "dial_timeout": "1m", "command_timeout": "1m"}
+        with closing(Terminal(tmp_path, **settings)) as terminal:
+            terminal.type("paxos-rsm user add root:lost", "paxos-rsm auth enable", certify)
+            cluster["n1"].kill()
+            serve = serve.replace("12379", port).replace(
+                "--config-file n1.toml", shlex.join(cluster["n1"].command_line())
+            )
+            rescue, _ = terminal.start(f"exec {serve}")
+            terminal.type(f"echo new | {reset.replace('12379', port)}")
+            terminal.kill(rescue)
+            cluster["n1"].start()
+            assert terminal.type("paxos-rsm --user root:new user list") == "root\n"
