@@ -227,6 +227,7 @@ async def _show_log(story: Story, endpoint: str) -> None:
     for entry in entries[max(0, change - SLOTS_SHOWN) : change + SLOTS_SHOWN]:
         first, *others = entry_lines(entry, last_slot)
         story.print(escape(first) + (f" and {len(others)} more" if others else ""))
+    story.print("a resent command can appear in two slots, but it runs only once")
 
 
 def _same_state(cluster: LocalCluster) -> tuple[int, str] | None:

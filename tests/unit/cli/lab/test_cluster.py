@@ -70,7 +70,9 @@ def test_runs_until_ctrl_c_and_says_how_to_restart_a_server_that_dies(run_cluste
     # Standard error says how to restart the killed server.
     pid = re.search(r"n2 +│[^│]+│[^│]+│ +(\d+) ", result.stdout)[1]
     assert re.fullmatch(
-        rf"n2 \(pid {pid}\) was killed by SIGKILL\n +log: .*n2\.log\n +restart it with: "
+        rf"n2 \(pid {pid}\) was killed by SIGKILL\n +log: .*n2\.log\n"
+        rf".*: paxos-rsm status --endpoints 127.0.0.1:{base},127.0.0.1:{base + 2},127.0.0.1:{base + 4}\n"
+        r" +restart it with: "
         r"paxos-rsm server --name n2 --data-dir .* --machine m:C --election-timeout 400\n",
         result.stderr,
     )

@@ -117,7 +117,7 @@ def test_the_demo_kills_and_restarts_the_leader_and_verifies_every_write(cluster
         "kill -9 102: n2, the leader, dies",
         "n3 is the new leader; writes were interrupted for at most",
         "entry\n     7  1.0000  put k",
-        "12  2.0000  put k  [session 7] and 1 more\n\n",
+        "12  2.0000  put k  [session 7] and 1 more\n  a resent command",
         "n1  applied slot 9  digest ab",
         f"{len(written) - 1:,} of {len(written) - 1:,} found, each executed once",
         "no acknowledged write was lost; finished in",
