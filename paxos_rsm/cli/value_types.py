@@ -78,10 +78,10 @@ class WholeRange(click.IntRange):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if self._unit and isinstance(value, str) and not value.isdecimal():
-            from paxos_rsm.util.units import parse_whole  # imports fractions, which few commands need
+            from paxos_rsm.util import units  # imports fractions, which few commands need
 
             try:
-                value = parse_whole(value, self._unit)
+                value = units.parse_whole(value, self._unit, units.SPOKEN_DURATION_MS)
             except ValueError as error:
                 self.fail(str(error), param, ctx)
         number: int = super().convert(value, param, ctx)

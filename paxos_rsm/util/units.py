@@ -72,10 +72,10 @@ def parse_switch(text: str) -> int:
     return value
 
 
-def parse_whole(text: str, unit: str) -> int:
+def parse_whole(text: str, unit: str, units: dict[str, int] = DURATION_MS) -> int:
     """Parses a whole number of ``unit``. Also accepts durations (ms, s), sizes (bytes) and on or off (switch).
 
-    Raises ValueError with a message for the user.
+    ``units`` are those that a duration may have. Raises ValueError with a message for the user.
     """
     try:
         return int(text)
@@ -85,7 +85,7 @@ def parse_whole(text: str, unit: str) -> int:
         return parse_switch(text)
     if unit not in UNITS:
         raise ValueError(f"{text!r} is not a whole number")
-    number = parse_size(text) if unit == "bytes" else parse_duration_ms(text, unit) / DURATION_MS[unit]
+    number = parse_size(text) if unit == "bytes" else parse_duration_ms(text, unit, units) / units[unit]
     if number.denominator != 1:
         raise ValueError(f"{text!r} is not a whole number of {UNITS[unit]}")
     return int(number)

@@ -46,7 +46,9 @@ one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
 @click.argument("ttl", type=WholeRange(1, unit="s"), metavar="TTL")
 @option("--id", "Lease ID, in hexadecimal. [default: a random one]", LEASE_ID, name="number")
 def grant(settings: GlobalOptions, ttl: int, number: int | None) -> None:
-    """Create a lease with a time to live of TTL seconds. The server may grant a longer TTL.
+    """Create a lease with a time to live of TTL.
+
+    TTL is a number of seconds, or a duration such as 5m or 7d. The server may grant a longer TTL.
 
     Examples:
       paxos-rsm lease grant 60

@@ -15,14 +15,26 @@ if TYPE_CHECKING:
 
 KEY_CHARS_MAX = 200
 """Characters of a key after which the text format shortens it."""
+BRIEF_ITEMS_MAX = 5
+"""Maximum lines of an abbreviated slot, and operations of an abbreviated branch of a transaction."""
 
 
 def heading(last_slot: int) -> str:
     return _row("slot", "ballot", "entry", last_slot)
 
 
-def entry_lines(entry: "LoggedEntry", last_slot: int, *, as_hex: bool = False) -> list[str]:
-    """Returns a line for each command. ``last_slot`` determines the width of the first column."""
+def entry_lines(
+    entry: "LoggedEntry",
+    last_slot: int,
+    *,
+    as_hex: bool = False,
+    brief: bool = False,
+    brief_txns: bool = False,
+) -> list[str]:
+    """Returns a line for each command. ``last_slot`` determines the width of the first column.
+
+    ``brief`` abbreviates a slot with many commands, and ``brief_txns`` a transaction with many operations.
+    """
     texts = [] if entry.commands else ["no-op"]
     for (op, user), group in groupby(entry.commands, lambda command: (command.op, command.user)):
         commands = list(group)
@@ -31,8 +43,17 @@ def entry_lines(entry: "LoggedEntry", last_slot: int, *, as_hex: bool = False) -
         ):  # each server opens several at its start
             texts.append(f"{op.removesuffix('_session')} {len(commands)} sessions")
         else:
-            texts += [_command_text(command, as_hex) + _origin(command) for command in commands]
+            texts += [_command_text(command, as_hex, brief_txns) + _origin(command) for command in commands]
+    if brief:
+        texts = _abbreviated(texts)
     return [_row(str(entry.slot), ballot_text(entry.ballot) or "-", text, last_slot) for text in texts]
+
+
+def _abbreviated(texts: list[str]) -> list[str]:
+    if len(texts) <= BRIEF_ITEMS_MAX:
+        return texts
+    kept = texts[: BRIEF_ITEMS_MAX - 1]
+    return [*kept, f"... and {len(texts) - len(kept):,} more (pipe the output to see all)"]
 
 
 def _row(slot: str, ballot: str, text: str, last_slot: int) -> str:
@@ -44,12 +65,13 @@ def _origin(command: "LoggedCommand") -> str:
     return f"  [{', '.join(known)}]" if known else ""
 
 
-def _command_text(command: "LoggedCommand", as_hex: bool) -> str:
+def _command_text(command: "LoggedCommand", as_hex: bool, brief: bool = False) -> str:
     if command.HasField("conditions"):
         parts = [_counted(command.conditions, "condition")]
         for label, branch in (("", command.success), ("else ", command.failure)):
             if branch:
-                parts.append(label + ", ".join(_operation_text(each, as_hex) for each in branch))
+                texts = [_operation_text(each, as_hex) for each in branch]
+                parts.append(label + ", ".join(_abbreviated(texts) if brief else texts))
         return f"txn: {'; '.join(parts)}"
     size = f"({_counted(command.size_bytes, 'byte')})" if command.HasField("size_bytes") else ""
     return f"{_operation_text(command, as_hex)} {size}".rstrip()

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, Put
-from tests.unit.cli.helpers import queried, run, values
+from tests.unit.cli.helpers import queried, refused, run, values
 
 
 def test_prints_a_sorted_object_without_leased_keys(server):
@@ -63,3 +63,14 @@ def test_a_failed_export_is_not_valid_json(server):
     assert "compacted" in result.stderr
     with pytest.raises(json.JSONDecodeError):
         json.loads(result.stdout)
+
+
+def test_a_relative_export_copies_a_folder(server):
+    server.execute(Put("é/".encode(), b"1"), Put("é/é/x".encode(), b"2"))
+    text = run("export", "é/", "--relative").stdout
+    assert json.loads(text) == {"": "1", "é/x": "2"}
+    assert "--prefix" in refused("import", "-", stdin=text, code=3)
+    assert run("import", "-", "--prefix", "b/", stdin=text).exit_code == 0
+    assert run("export", "b/", "--relative").stdout == text
+    for prefix in ("", "b"):
+        assert "slash" in refused("export", prefix, "--relative")

@@ -100,6 +100,7 @@ def test_a_lease_that_appears_meanwhile_stops_the_import_and_a_repetition_comple
         ({}, 128, True),
         ({}, 129, False),
         ({"max_txn_ops": 200}, 200, True),
+        ({"max_txn_ops": 600}, 600, True),
         ({"max_txn_ops": 5}, 20, False),
         ({"request_bytes_max": 1024}, 128, False),
     ],
@@ -143,3 +144,45 @@ def test_an_at_sign_is_part_of_the_file_name(server, tmp_path, monkeypatch):
     assert "without @" in refused("import", "@keys", code=1)
     (tmp_path / "@keys").write_text(numbered(1))
     assert shown("import", "@keys")["created"] == 1
+
+
+def test_flatten_makes_folders_of_objects_and_text_of_lists(server):
+    text = """{"base64": "top", "a": {"empty": {}, "b": {"n": 1.10, "base64": "x"}, "bin": {"base64": "/w=="},
+        "list": [1.10, 1E400, "\\u00e9\\n", null, true, [], {}, {"base64": "/w==", "n": -0}]}}"""
+    assert run("import", "-", "--flatten", stdin=text).exit_code == 0
+    assert values(server) == {
+        b"base64": b"top",
+        b"a/b/n": b"1.10",
+        b"a/b/base64": b"x",
+        b"a/bin": b"\xff",
+        b"a/list": '[1.10,1E400,"é\\n",null,true,[],{},{"base64":"/w==","n":-0}]'.encode(),
+    }
+    for nested in (text, '{"a": []}'):
+        assert "--flatten" in refused("import", "-", stdin=nested, code=3)
+
+
+def test_flatten_refuses_an_ambiguous_file(server):
+    for text, words in {
+        '{"a": {"b": 1}, "a/b": 1}': "duplicate key 'a/b'",
+        '{"a": {"b": 1}, "a": {"c": 1}}': "duplicate key 'a'",
+        '{"a": {"b": null}}': "'a/b' is null",
+        '{"a": {"base64": 1234}}': "base64",
+        '{"a": [NaN]}': "NaN",
+        '{"a": ["\\ud800"]}': "escape",
+        '{"a": ' + "[" * 800 + "]" * 800 + "}": "nested",
+    }.items():
+        assert words in refused("import", "-", "--flatten", stdin=text, code=3), text[:80]
+
+
+def test_a_list_without_flags_is_read_as_base64_with_a_warning(server):
+    assert "base64" in run("import", "-", stdin='[{"key": "a", "value": "RVVS"}]').stderr
+    assert values(server) == {b"a": b"EUR"}
+
+
+@pytest.mark.parametrize("step", ["read_entries", "write_changes"])
+def test_running_out_of_memory_is_explained(server, monkeypatch, step):
+    def exhausted(*_, **__):
+        raise MemoryError
+
+    monkeypatch.setattr(f"paxos_rsm.cli.data.importing.{step}", exhausted)
+    assert "memory; split" in refused("import", "-", stdin=numbered(1), code=1)

@@ -4,6 +4,7 @@
 (default: 128, bad usage), and returns its error. ``nobody`` is an endpoint without a server.
 """
 
+import asyncio
 import json
 import shlex
 import sys
@@ -302,10 +303,22 @@ def test_keys_are_completed(server):
     for key in (b"app/x", b"app/y", b"two words", b"\xff", b"b"):
         server.put(key)
     assert completions(server.endpoint, "app/") == ["app/x", "app/y"]
-    assert completions(server.endpoint, "") == ["app/x", "app/y", "b"]  # without the keys that need quotes
+    assert completions(server.endpoint, "") == ["app/", "b"]  # without the keys that need quotes
     assert completed("del --prefix b", PAXOS_RSM_ENDPOINTS=server.endpoint) == {"b"}
-    request = server.tap.received[0]
-    assert (request.serializable, request.keys_only, request.limit) == (True, True, 100)
+    assert completions(server.endpoint, "a") == ["app/", "app/x", "app/y"]  # so that bash adds no space
+    assert all(each.range.keys_only for each in queried(server))
+
+
+@pytest.mark.slow
+def test_completion_skips_over_folders_without_a_quorum(start):
+    survivor, *others = start(3)
+    for other in others:
+        asyncio.run(other.crash())
+    asyncio.run(asyncio.sleep(10))
+    for key in (*(b"big/%d" % number for number in range(300)), b"next/a", b"z"):
+        survivor.put(key)
+    assert completions(survivor.endpoint, "") == ["big/", "next/", "z"]
+    assert len(queried(survivor)) == 2
 
 
 def test_a_completion_asks_for_no_password(nobody, monkeypatch):
@@ -359,3 +372,24 @@ def test_put_with_a_ttl_grants_a_lease(server):
     assert "--lease" in refused("txn", stdin="\nput k v --ttl 5\n\n\n", code=3)
     assert run("put", "k", "v", "--ttl", "2m").output == "OK\n"
     assert shown("lease", "timetolive", f"{stored(server)[b'k'].lease:x}")["granted-ttl"] == 120
+
+
+def test_cas_grants_keeps_or_drops_a_lease(server):
+    assert run("cas", "--absent", "k", "1", "--ttl", "7d").exit_code == 0
+    lease = stored(server)[b"k"].lease
+    assert shown("lease", "timetolive", f"{lease:x}")["granted-ttl"] == 7 * 86_400
+    assert "nothing was written" in refused("cas", "k", "0", "2", "--ttl", "7d", code=1)
+    assert shown("lease", "list")["leases"] == [{"id": lease}]
+    assert run("cas", "k", "1", "2", "--ignore-lease").exit_code == 0
+    assert stored(server)[b"k"].lease == lease
+    assert run("cas", "k", "2", "3").exit_code == 0
+    assert stored(server)[b"k"].lease == 0
+    check_refused(
+        {"cas k 3 4 --ignore-lease --ttl 5": "--ttl", "cas k 4 --ignore-lease --absent": "--absent"}
+    )
+
+
+@pytest.mark.parametrize("line", ["put k v --ttl", "lease grant", "lock k --ttl", "elect k me --ttl"])
+def test_every_ttl_takes_days(server, line):
+    interrupted(*line.split(), "1d12h")
+    assert [each.lease_grant.TTL for each in submitted(server) if each.HasField("lease_grant")] == [129_600]
