@@ -77,7 +77,7 @@ async def test_server_errors_and_undecodable_responses_are_raised(server):
     with pytest.raises(ClientError, match="a bug"):
         await ask(calls(server))
     server.says("LeaseLeases", b"\xff" * 3)
-    with pytest.raises(ClientError, match="a server sent 3 bytes that are no LeaseLeasesResponse"):
+    with pytest.raises(ClientError, match="not a valid LeaseLeasesResponse"):
         await ask(calls(server))
 
 
