@@ -2,6 +2,7 @@
 
 import ast
 import pkgutil
+import re
 import shutil
 import subprocess
 import sys
@@ -24,7 +25,15 @@ def check_out(folder):
     changes = _git("diff", "--find-renames", "--name-status", "--diff-filter=MR", COMMIT, "--", "tests/*.py")
     for _, *names in map(str.split, changes.decode().splitlines()):
         old, current = folder / names[0], ROOT / names[-1]
-        old.write_text(with_moved_imports(old.read_text("utf-8"), current.read_text("utf-8")), "utf-8")
+        old.write_text(with_moved_imports(old.read_text("utf-8"), _with_helpers(current)), "utf-8")
+
+
+def _with_helpers(path):
+    """Returns the source of a file, after that of the helpers that it imports. Its old code may have moved there."""
+    source = path.read_text("utf-8")
+    modules = re.findall(r"^from (tests\S+) import", source, re.MULTILINE)
+    helpers = [ROOT / f"{module.replace('.', '/')}.py" for module in modules]
+    return "".join(each.read_text("utf-8") for each in helpers if each.exists()) + source
 
 
 def _git(*arguments):
