@@ -23,6 +23,7 @@ def failures(directory):
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not any(PINNED.glob("*.json")), reason="no seed is pinned")
 def test_all_pinned_runs_pass():
     told = failures(PINNED)
     assert not told, "\n" + "\n".join(told)

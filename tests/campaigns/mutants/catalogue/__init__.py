@@ -45,6 +45,7 @@ from tests.campaigns.mutants.catalogue.programs import PROGRAMS
 from tests.campaigns.mutants.catalogue.promises import PROMISES
 from tests.campaigns.mutants.catalogue.read_ways import READ_WAYS
 from tests.campaigns.mutants.catalogue.reads import READS
+from tests.campaigns.mutants.catalogue.regressions import REGRESSIONS
 from tests.campaigns.mutants.catalogue.runners import RUNNERS
 from tests.campaigns.mutants.catalogue.services import SERVICES
 from tests.campaigns.mutants.catalogue.sessions import SESSIONS
@@ -79,6 +80,7 @@ MUTANTS = (
     *FORMS,
     *PROCESSES,
     *OLD_LOGS,
+    *REGRESSIONS,
     *SERVICES,
     *CLIENT,
     *COMMANDS,

@@ -1,7 +1,10 @@
 """The errors that a simulated client must detect."""
 
+from dataclasses import replace
+
 from paxos_rsm.errors import SessionExpired
-from tests.unit.lab.sim.helpers import broken, busy, the_leader, until
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from tests.unit.lab.sim.helpers import answered, broken, busy, quiet, the_leader, until
 
 
 def started(**changes):
@@ -18,6 +21,20 @@ class TestSessions:
         until(simulation, lambda: bool(client.window.in_flight))
         with broken("11", "of session"):
             client.results(next(iter(client.window.in_flight)), [b"not this"])
+
+    def test_the_commands_of_an_expired_session_are_replaced(self):
+        """The liveness check at the end of a run waits for a fixed number of results."""
+        simulation, client = started(replica=replace(quiet()["replica"], session_timeout_ms=4_000))
+        until(simulation, lambda: bool(client.window.in_flight))
+        client.commands_left = 0
+        unanswered = len(client.window.in_flight)
+
+        # The client disconnects, and sleeps for longer than its session lives.
+        client._server.feed(client._handle.close)
+        client._leave()
+        client._wakes_at = simulation.env.now + 60 * TICK_UNITS
+        until(simulation, lambda: simulation.env.fired["session expired"])
+        answered(simulation, client, unanswered)
 
 
 class TestReads:

@@ -2,9 +2,10 @@
 
 from collections import Counter
 
+from paxos_rsm.core.paxos.messages import Envelope
 from paxos_rsm.lab.sim.simulation import run_seed
 from tests.support.forms import long_only
-from tests.unit.lab.sim.helpers import quiet
+from tests.unit.lab.sim.helpers import answered, busy_follower, play, quiet, the_leader
 
 
 @long_only
@@ -25,3 +26,22 @@ def test_restored_and_cloned_disk_copies_occur_and_break_no_rule():
         if wanted <= fired.keys():
             break
     assert wanted <= fired.keys()
+
+
+def test_a_stale_vote_does_not_make_a_new_process_a_witness():
+    """A process that never saw a server's Hello cannot recognise a clone, so the simulator must not expect it to."""
+    simulation, voter = busy_follower(streams_carry=True)
+    leader, copy = the_leader(simulation), voter.copy()
+    answered(simulation, simulation.clients[0], 20)
+    assert simulation.nemesis._is_witness(leader, voter, copy)
+
+    # The voter repeats a vote that the copy lacks. All servers die, and the vote reaches the leader's next process.
+    simulation.network.send(voter, [Envelope(leader.node, leader.seen[voter.node].votes)])
+    for server in simulation.servers.values():
+        server.kill()
+    leader.boot()
+    play(simulation, 1)
+    assert simulation.env.fired["stale"]
+
+    simulation.nemesis._start_clone(voter, copy)
+    assert not simulation.nemesis._is_witness(leader, voter, copy)

@@ -1,0 +1,50 @@
+"""Bugs that only rare seeds reach. Each mutant undoes a fix, to show that its scripted test still detects the bug."""
+
+from tests.campaigns.mutants.mutant import Mutant
+
+REGRESSIONS = (
+    Mutant(
+        name="waiting-session-not-kept-alive",
+        at="core.replica.local_sessions:LocalSessions.tick",
+        old="elif (now - session.sent_at)",
+        new="elif not session.pending and (now - session.sent_at)",
+        rule="liveness",
+        why="a session expires while its server waits to resend a lost frame",
+        tests=(
+            "tests/unit/core/replica/test_replica.py"
+            "::test_a_session_does_not_expire_while_its_server_waits_to_send_a_lost_frame_again",
+        ),
+    ),
+    Mutant(
+        name="commands-of-expired-session-not-replaced",
+        at="lab.sim.client:SimClient.failed",
+        old="self.commands_left += len(self.window.in_flight)",
+        new="pass",
+        rule="liveness",
+        why="the simulator waits for the results of commands that ended with their session",
+        tests=(
+            "tests/unit/lab/sim/test_client.py::TestSessions::test_the_commands_of_an_expired_session_are_replaced",
+        ),
+    ),
+    Mutant(
+        name="outvoted-server-needs-a-snapshot",
+        at="lab.sim.server:SimServer._check_snapshots",
+        old="not self.knows_diverged",
+        new="True",
+        rule="rule 7",
+        why="the simulator blames a server that discarded its snapshots because a majority had another state",
+        tests=(
+            "tests/unit/lab/sim/test_snapshots.py::TestDamage"
+            "::test_a_server_that_gave_up_its_right_state_may_start_without_one",
+        ),
+    ),
+    Mutant(
+        name="witness-without-a-hello",
+        at="lab.sim.network:MessageNetwork._arrive",
+        old="peer.seen[sender].boot_count",
+        new="True",
+        rule="rule 9",
+        why="the simulator expects a process to recognise the clone of a server that it has never met",
+        tests=("tests/unit/lab/sim/test_copies.py::test_a_stale_vote_does_not_make_a_new_process_a_witness",),
+    ),
+)
