@@ -29,7 +29,7 @@ def test_macos_syncs_with_f_fullfsync(monkeypatch, opened):
 
 def test_sync_falls_back_to_fsync_only_if_f_fullfsync_is_unsupported(monkeypatch, opened):
     def refuse(_fd, _command):
-        raise OSError(number, "no")
+        raise OSError(number, os.strerror(number))
 
     synced = []
     monkeypatch.setattr(file_io, "fcntl", SimpleNamespace(F_FULLFSYNC=51, fcntl=refuse))
@@ -38,8 +38,10 @@ def test_sync_falls_back_to_fsync_only_if_f_fullfsync_is_unsupported(monkeypatch
     file_io.sync(opened)
     assert synced == [opened]
     number = errno.EIO
-    with pytest.raises(OSError, match="no"):
+    with pytest.raises(OSError) as raised:
         file_io.sync(opened)
+    assert raised.value.errno == errno.EIO
+    assert synced == [opened]
 
 
 def test_allocate_returns_false_without_posix_fallocate(monkeypatch, opened):
