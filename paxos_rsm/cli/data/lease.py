@@ -12,13 +12,14 @@ import click
 from paxos_rsm.cli.answers import show, show_or_print_lines
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.data.arguments import LEASE_ID
-from paxos_rsm.cli.data.kv_requests import ask_store, execute, run_with_header
+from paxos_rsm.cli.data.kv_requests import execute, run_with_header
 from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.one_call import one_call
 from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
 from paxos_rsm.cli.value_types import WholeRange
+from paxos_rsm.errors import LeaseNotFound
 from paxos_rsm.locking.lease_ids import with_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"
@@ -64,15 +65,37 @@ def grant(settings: GlobalOptions, ttl: int, number: int | None) -> None:
 
 
 @subcommand("revoke", lease)
-@click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
-def revoke(settings: GlobalOptions, lease_id: int) -> None:
-    """Revoke LEASE and delete its keys.
+@click.argument("lease_ids", type=LEASE_ID, metavar="LEASE...", nargs=-1, required=True)
+def revoke(settings: GlobalOptions, lease_ids: tuple[int, ...]) -> None:
+    """Revoke each LEASE and delete its keys.
 
     Examples:
       paxos-rsm lease revoke 001d77aa9e38260f
+      paxos-rsm lease revoke 001d77aa9e38260f 000b2c41f07d9a35
+
+    If a lease does not exist, revokes the others and exits with 1.
     """
-    answer = ask_store(settings, "lease_revoke", {"ID": lease_id})
-    show_or_print_lines(settings, answer, f"lease {lease_id:016x} revoked")
+    if missing := asyncio.run(_revoke(settings, lease_ids)):
+        listed = ", ".join(f"{each:016x}" for each in missing)
+        raise Failure(f"{NOT_FOUND}: {listed}" if len(lease_ids) > 1 else NOT_FOUND)
+
+
+async def _revoke(settings: GlobalOptions, lease_ids: tuple[int, ...]) -> list[int]:
+    """Revokes the leases in order, and prints each result. Returns the IDs that were not found."""
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    header, missing = pb.ResponseHeader(), []
+    async with connected(settings) as client:
+        for lease_id in dict.fromkeys(lease_ids):
+            try:
+                answer = await execute(client, "lease_revoke", {"ID": lease_id})
+            except LeaseNotFound:
+                missing.append(lease_id)
+                continue
+            await complete_header(settings, header)
+            answer.header.MergeFrom(header)
+            show_or_print_lines(settings, answer, f"lease {lease_id:016x} revoked")
+    return missing
 
 
 @subcommand("timetolive", lease)

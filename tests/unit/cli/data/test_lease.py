@@ -62,6 +62,17 @@ def test_revoke_takes_the_keys_with_it(server):
     assert gone == "Error: etcdserver: requested lease not found\n"
 
 
+def test_revoke_takes_several_leases_and_continues_after_a_missing_one(server):
+    for number in "abcde":
+        run("lease", "grant", "100", "--id", number)
+    both = run("lease", "revoke", "a", "b", "a")
+    assert (both.exit_code, both.stdout.count("revoked")) == (0, 2)
+    partly = run("lease", "revoke", "c", "a", "d")
+    assert (partly.exit_code, server.machine.lease_count) == (1, 1)
+    assert "000000000000000a" in partly.stderr
+    assert shown("lease", "revoke", "e")["header"]["member_id"] == server.config.member_id
+
+
 def test_keep_alive_once(server):
     run("lease", "grant", "100", "--id", "ff")
     result = run("lease", "keep-alive", "ff", "--once")
