@@ -23,6 +23,7 @@ from paxos_rsm.config import OPTIONS
 from paxos_rsm.testing import LocalCluster
 from tests.compatibility import FOLDER
 from tests.compatibility.interface import interface
+from tests.compatibility.pickles import pickled_results
 from tests.compatibility.recipes import recorded_forms
 from tests.compatibility.stores import contents, fill, fill_more
 from tests.compatibility.transcript import COMMANDS, transcript
@@ -58,6 +59,7 @@ def record(commit: str) -> None:
     (folder / "interface.txt").write_text("\n".join(interface()) + "\n")
     (folder / "settings.toml").write_text("".join(settings()))
     (folder / "recipes.json").write_bytes(recorded_forms())
+    (folder / "results.pickle").write_bytes(pickled_results())
     with LocalCluster(1) as cluster:
         cluster.start()
         (folder / "commands.txt").write_text(transcript(cluster, COMMANDS.splitlines()))

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import weakref
 
 import pytest
 
@@ -93,3 +94,51 @@ async def test_a_client_that_was_never_used_has_nothing_to_close():
         await kv.members()
     with pytest.raises(Unavailable, match="closed"):
         await kv.watch("k").start()
+
+
+def member_list(*servers, cluster_id=0):
+    members = [cluster_pb2.ClusterMember(clientURLs=[f"http://{each.endpoint}"]) for each in servers]
+    return cluster_pb2.MemberListResponse(header={"cluster_id": cluster_id}, members=members)
+
+
+async def test_a_watching_client_survives_the_replacement_of_all_servers(start_server):
+    servers = [await start_server() for _ in range(6)]
+    endpoints = [each.endpoint for each in servers]
+    async with AsyncClient(endpoints[:3], refresh_endpoints_s=1) as kv, kv.watch("k") as watch:
+        for old in range(3):
+            for each in servers:
+                each.says("MemberList", member_list(*servers[old + 1 : old + 4]))
+            await servers[old].stop()
+            await until(lambda new=endpoints[old + 3]: new in kv.endpoints)
+        async with AsyncClient(endpoints[-1]) as writer:
+            await writer.put("k", "v")
+        assert (await watch.next(30)).value == b"v"
+
+
+async def test_endpoints_are_refreshed_at_most_once_a_second_until_the_client_closes(server):
+    async with AsyncClient(server.endpoint, refresh_endpoints_s=0) as kv:
+        await kv.get("k")
+        await asyncio.sleep(3.5)
+    await asyncio.sleep(3)
+    assert len(server.calls_of("MemberList")) == 4
+
+
+async def test_a_refresh_ignores_the_members_of_another_cluster(server, start_server):
+    server.says("MemberList", member_list(await start_server(), cluster_id=99))
+    async with AsyncClient(server.endpoint, refresh_endpoints_s=1) as kv:
+        await kv.get("k")
+        await settle()
+        assert server.calls_of("MemberList")
+        assert kv.endpoints == (server.endpoint,)
+
+
+async def test_the_refresh_timer_keeps_no_dropped_client_alive(server):
+    kv = AsyncClient(server.endpoint, refresh_endpoints_s=1)
+    await kv.members()
+    await asyncio.sleep(1.5)
+    assert len(server.calls_of("MemberList")) == 2
+    dropped = weakref.ref(kv._core)
+    del kv
+    gc.collect()
+    assert dropped() is None
+    await asyncio.sleep(2)  # the timer finds no client

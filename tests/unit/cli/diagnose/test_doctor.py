@@ -6,6 +6,7 @@
 
 import asyncio
 import json
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -14,6 +15,7 @@ from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.diagnose import cluster_check, machine_check
 from paxos_rsm.cli.diagnose.cluster_check import ClusterReport
 from tests.stage import settle, until
+from tests.support.lost_snapshots import without_snapshots
 from tests.unit.cli.helpers import refused, run, shown
 
 WARNING = pb.Problem(text="n1 is slow", remedy="Wait", alert="PaxosSlowSyncs")
@@ -218,3 +220,56 @@ def test_only_unplanned_leader_changes_count(start):
     asyncio.run(members[2].crash())
     asyncio.run(asyncio.sleep(3))
     assert [each.replica.status().failovers for each in members[:2]] == [1, 1]
+
+
+@pytest.mark.slow
+def test_a_member_that_keeps_losing_its_leader_is_named_and_counts_no_change(start, simulated_loop):
+    *others, flapping = start(3)
+    for _ in range(3):
+        assert "keeps losing" not in run("doctor").stdout
+        simulated_loop.network.separate([flapping.host], [each.host for each in others])
+        asyncio.run(until(lambda: not flapping.replica.status().leader))
+        simulated_loop.network.cuts.clear()
+        asyncio.run(until(lambda: flapping.replica.status().leader))
+    status, said = flapping.replica.status(), run("doctor").stdout
+    assert (status.leader_changes, status.failovers) == (1, 0)
+    assert "n3 keeps losing" in said
+    assert "has changed" not in said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_status_and_doctor_say_that_a_server_waits_for_a_snapshot(start, is_alone):
+    members, stack = start(3), AsyncExitStack()
+    waiting = asyncio.run(stack.enter_async_context(without_snapshots(members[2])))
+    for member in members[:2] if is_alone else ():
+        asyncio.run(member.crash())
+    asyncio.run(asyncio.sleep(2))
+    choices = waiting.endpoint, ",".join(each.endpoint for each in members)
+    results = [run(command, "--endpoints", each) for command in ("status", "doctor") for each in choices]
+    asyncio.run(stack.aclose())
+    for result in results:
+        said = " ".join(result.output.split())
+        assert "n3 has no state, and waits for a snapshot" in said
+        assert not any(wrong in said for wrong in ("started", "advertises", "does not hear", "of 5"))
+
+
+@pytest.mark.parametrize("with_leases", [True, False])
+def test_leases_are_named_if_they_fill_the_store(start, with_leases):
+    (server,) = start(1, quota_backend_bytes=1 << 20)
+    run("lease", "grant", "1000")
+    asyncio.run(until(lambda: server.machine.quota_bytes))
+
+    async def fill():
+        async with server.client() as kv:
+            calls = (
+                [kv.grant(1000) for _ in range(1500)]
+                if with_leases
+                else [kv.put(str(n), bytes(60_000)) for n in range(15)]
+            )
+            await asyncio.gather(*calls)
+
+    asyncio.run(fill())
+    said = " ".join(run("doctor").stdout.split())
+    assert "quota" in said
+    assert ("1,501 leases" in said, "lease revoke" in said) == (with_leases, with_leases)

@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
-from paxos_rsm import Compacted, InvalidArgument
+from paxos_rsm import Compacted, DeadlineExceeded, InvalidArgument
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.kv.scan import FIRST_LIMIT
+from paxos_rsm.client.kv.namespace import ROOT
+from paxos_rsm.client.kv.scan import FIRST_LIMIT, AsyncScan
+from paxos_rsm.client.transport.reads import Answer
 from tests.stage import simulated
 
 pytestmark = simulated
@@ -83,3 +85,37 @@ async def test_an_invalid_page_size_is_refused(kv, subtests):
     for wrong in (0, -1, "7", True):
         with subtests.test(page=wrong), pytest.raises(InvalidArgument, match="page="):
             kv.scan(page=wrong)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("small", "descending"), [(16, False), (100, True), (400, False)])
+async def test_large_values_may_follow_small_ones_on_a_slow_link(stage, small, descending):
+    keys = sorted((b"%04d" % n for n in range(small + 128)), reverse=descending)
+    for index, key in enumerate(keys):
+        stage.put(key, bytes(60_000 * (index >= small)))
+    asyncio.get_running_loop().network.slow_links[stage.host] = 1e6
+    async with stage.client(timeout_s=1) as kv:
+        scan = kv.scan(descending=descending)
+        first = await scan.next_page()
+        await kv.delete(keys[-1])
+        assert [each.key for each in first] + [each.key async for each in scan] == keys
+
+
+async def test_a_late_page_is_retried_only_once():
+    asked = []
+
+    async def query(data, _serializable):
+        request = pb.KvCommand.FromString(data).range
+        asked.append((request.limit, request.revision))
+        if len(asked) != 2:
+            raise DeadlineExceeded("late")
+        page = pb.RangeResponse(header={"revision": 7}, kvs=[{"key": b"a"}], more=True)
+        return Answer(pb.KvResult(range=page).SerializeToString(), 0, 0)
+
+    scan = AsyncScan(query, pb.RangeRequest(key=b"a", range_end=b"z"), 100, ROOT)
+    with pytest.raises(DeadlineExceeded):
+        await scan.next_page()  # the first page is not retried
+    await scan.next_page()
+    with pytest.raises(DeadlineExceeded):
+        await scan.next_page()
+    assert asked == [(16, 0), (16, 0), (100, 7), (1, 7)]

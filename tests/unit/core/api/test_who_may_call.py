@@ -3,9 +3,10 @@
 The methods, routes and pages come from the tables of a running server, so a new one changes the result.
 """
 
+import asyncio
 import json
 import ssl
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 import aiohttp
@@ -21,8 +22,10 @@ from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.machines.kv.access import PERMISSION_DENIED, USER_EMPTY, USER_NOT_FOUND
 from paxos_rsm.server.app import Server
 from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.stage import simulated, staged_cluster
 from tests.support.certificates import Authority
+from tests.support.lost_snapshots import without_snapshots
 
 MANUAL = Path(__file__).parents[4] / "docs/operate/users.md"
 REFUSALS = [each.message for each in (USER_EMPTY, USER_NOT_FOUND, PERMISSION_DENIED)]
@@ -186,3 +189,30 @@ async def test_the_manual_says_who_may_call_what(tmp_path):
     assert not wrong, "\n".join(wrong)
     table = "\n".join(rows_of(allowed))
     assert f"|---|---|\n{table}\n\n" in MANUAL.read_text(), f"the table is now:\n{table}"
+
+
+@simulated
+@pytest.mark.slow
+async def test_a_server_that_waits_for_a_snapshot_only_reports_its_health():
+    async with staged_cluster() as stages:
+        for name, text in SET_UP:
+            await stages[0].call(f"{name} {text}")
+        async with without_snapshots(stages[2]) as waiting:
+            caller, answers = Caller(1, None), {}
+            caller.channel = waiting.channel
+
+            async def ask(path):
+                name = path.rpartition(".")[2]
+                with suppress(TimeoutError):
+                    answers[name] = await asyncio.wait_for(caller.by_grpc(path, name), 20)
+
+            await asyncio.gather(*map(ask, waiting.server._grpc.calls.methods))
+            assert "no leader" in answers.pop("Session/Stream")  # it reports errors in messages
+            served = {name for name, text in answers.items() if text.startswith(("b'", 'b"'))}
+            assert served == {
+                *("Admin/Status", "Admin/Overview", "Maintenance/Status"),
+                *("Health/Check", "Health/Watch", "ServerReflection/ServerReflectionInfo"),
+            }
+            for method in ("Log", "Settings", "SetLogLevel", "TakeSnapshot", "Status digest: true"):
+                code, details = await waiting.refused(f"Admin/{method}")
+                assert (code, "snapshot" in details) == (StatusCode.UNAVAILABLE, True)
