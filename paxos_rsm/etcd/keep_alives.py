@@ -22,7 +22,7 @@ from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.etcd.store_leases import StoreLeases
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseKeepAlive
-from paxos_rsm.wire.codes import StatusError
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 IN_FLIGHT_MAX = 1_024
@@ -46,7 +46,8 @@ class _KeepAlive:
         self.lease = lease
         self.stream = stream
         self.response: bytes | None = None
-        self.error: Exception | None = None
+        self.error: tuple[StatusCode, str] | None = None
+        """The status of a failure. The exception's traceback would form a reference cycle."""
         self.task: asyncio.Task[None] | None = None
         """Set while a command in the log renews the lease."""
 
@@ -124,7 +125,7 @@ class KeepAlives:
                 if refusal is not None:
                     raise status_of(refusal)
             except Exception as error:
-                each.error = error
+                each.error = status_of_error(error)
             else:
                 allowed.append(each)
         _write_responses(waiting)
@@ -199,7 +200,7 @@ class KeepAlives:
         try:
             keep_alive.response = await self._in_log(keep_alive.lease, keep_alive.stream.call)
         except Exception as error:
-            keep_alive.error = error
+            keep_alive.error = status_of_error(error)
         keep_alive.task = None
         keep_alive.stream.write()
 
@@ -230,7 +231,7 @@ class _KeepAliveCall:
             keep_alive = _KeepAlive(parse(kv_pb2.LeaseKeepAliveRequest, data).ID, self)
             self._keep_alives.add(keep_alive)
         except Exception as error:
-            self._fail(error)
+            self.call.fail(*status_of_error(error))
             return
         self._waiting.append(keep_alive)
         if len(self._waiting) >= IN_FLIGHT_MAX:
@@ -247,7 +248,8 @@ class _KeepAliveCall:
             if self.call.has_unsent:
                 self.call.on_message = None  # the client must read first
         if waiting and waiting[0].error is not None:
-            self._fail(waiting[0].error)
+            self.call.fail(*waiting[0].error)
+            self.all_received()  # after a half-close, the call does not report its end
         else:
             self.proceed()
 
@@ -272,6 +274,3 @@ class _KeepAliveCall:
             if each.task is not None:
                 each.task.cancel()
         self._waiting.clear()
-
-    def _fail(self, error: Exception) -> None:
-        self.call.fail(*status_of_error(error))

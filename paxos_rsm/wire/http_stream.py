@@ -6,7 +6,6 @@ response ends when it closes the transport.
 """
 
 import asyncio
-import weakref
 from typing import Any
 
 from paxos_rsm.wire.header_blocks import CONNECTION_FIELDS, Field, Head, encode_fields
@@ -21,7 +20,7 @@ WINDOW_BYTES = 256 * 1024
 class HttpStream(Stream):
     """A stream with one request. Replaces the stream with the same id."""
 
-    __slots__ = ("__weakref__", "_body_left", "_is_chunked", "_transport")
+    __slots__ = ("_body_left", "_is_chunked", "_transport")
 
     def __init__(self, connection: Connection, replaced: Stream, outer: asyncio.BaseTransport) -> None:
         super().__init__(connection, replaced.id)
@@ -84,8 +83,7 @@ class _StreamTransport(asyncio.Transport):
 
     def __init__(self, stream: HttpStream, outer: asyncio.BaseTransport) -> None:
         super().__init__()
-        self._stream: HttpStream = weakref.proxy(stream)
-        """The stream owns this transport, and may be gone once the transport is closing."""
+        self._stream = stream
         self._outer = outer
         self._protocol: Any = None
         self._head: bytes | None = b""
@@ -110,8 +108,12 @@ class _StreamTransport(asyncio.Transport):
         """Tells the protocol once that its connection is lost."""
         if not self._is_closing:
             self._is_closing = True
-            asyncio.get_running_loop().call_soon(self._protocol.connection_lost, error)
-            self._protocol, self._is_paused = None, False  # the protocol refers to this transport
+            asyncio.get_running_loop().call_soon(self._report_loss, error)
+
+    def _report_loss(self, error: Exception | None) -> None:
+        self._protocol.connection_lost(error)
+        del self._protocol, self._stream  # both refer to this transport
+        self._is_paused = False
 
     # ---- for the protocol ----------------------------------------------------------------------------------
 
@@ -128,7 +130,7 @@ class _StreamTransport(asyncio.Transport):
                     return
                 self._head = None
                 self._stream.send_head(encode_fields(_to_http2_fields(head)))
-            if not body or self._stream.send_data(body) or self._is_paused or self._is_closing:
+            if not body or self._stream.send_data(body) or self._is_paused:
                 return
         except StreamGone:
             return  # the client has left

@@ -128,6 +128,10 @@ async def calls(site):
         "KV/Range key: 'k' revision: 9999",
         "Lease/LeaseRevoke ID: 5",
         "Auth/UserGet name: 'x'",
+        "Auth/Authenticate name: 'x'",
+        "Lock/Lock name: 'x' lease: 5",
+        "Cluster/MemberRemove ID: 5",
+        "KV/Compact revision: 9999",
     ):
         with pytest.raises(RpcError):
             await call(channel, line)
@@ -253,7 +257,9 @@ async def probes(site):
 @pytest.mark.parametrize("use", [calls, watches, sessions, leases_and_locks, gateway, websockets, probes])
 async def test_clients_leave_nothing_behind(site, use):
     async with site.server():
-        await calls(site)
+        channel = site.channel()
+        await call(channel, "KV/Put key: 'k'")  # waits for the election
+        await channel.close()
         await use(site)  # imports modules and fills caches
         async with freed_without_collector(
             *CONNECTIONS, tolerated=FAILED_HANDSHAKES if use is probes else ()
@@ -265,12 +271,14 @@ async def test_calls_without_a_leader_leave_nothing_behind(site):
     async def use():
         channel = site.channel()
         for timeout_s in (0.02, None):
-            for line in ("KV/Put key: 'k'", "KV/Range key: 'k'", "Lease/LeaseGrant TTL: 5"):
+            for line in ("KV/Put key: 'k'", "KV/Range key: 'k'", "Lock/Lock name: 'x' lease: 5"):
                 with pytest.raises(RpcError):
                     await call(channel, line, timeout_s=timeout_s)
         client = SessionClient(channel)
         await client.send(session_pb2.ClientMessage(open=session_pb2.Open()))
         assert (await client.ended())[0] is StatusCode.UNAVAILABLE
+        renewing = await stream(channel, "Lease/LeaseKeepAlive ID: 1")
+        assert (await renewing.ended())[0] is StatusCode.UNAVAILABLE
         await channel.close()
 
     async with site.server(
