@@ -47,6 +47,15 @@ def test_a_slow_command_causes_no_election(cluster):
     assert (after.leader, after.ballot) == (before.leader, before.ballot)
 
 
+def test_a_failed_snapshot_at_shutdown_is_the_exit_status(new_cluster, tmp_path):
+    (tmp_path / "fragile.py").write_text(FRAGILE + "    def dump(self): raise KeyError\n")
+    cluster = new_cluster(1, machine="fragile:Fragile", environment={"PYTHONPATH": f"{ROOT}:{tmp_path}"})
+    cluster.start()
+    cluster.client(timeout_s=60).submit(b"5")
+    assert cluster["n1"].terminate(60) == 1
+    assert "Fragile.dump" in cluster["n1"].log().splitlines()[-1]
+
+
 def test_the_message_of_a_crashed_machine_names_the_step_that_repairs_it(new_cluster, tmp_path):
     async def crash():
         async with AsyncClient(cluster.endpoints, timeout_s=60) as client:
@@ -61,6 +70,7 @@ def test_the_message_of_a_crashed_machine_names_the_step_that_repairs_it(new_clu
     server = cluster["n1"]
     asyncio.run(crash())
     assert "file `machine`" in server.log().splitlines()[-1]
+    assert "int(command)" in server.log(), "the traceback is missing"
 
     (tmp_path / "fragile.py").write_text(FRAGILE.replace("int(command)", ""))
     with pytest.raises(LocalClusterError, match="changed"):
