@@ -50,7 +50,7 @@ OF_REASON = {
 
 
 def mismatch(error: BaseException | None, host: str = "") -> str:
-    """Returns why the handshake with a server fails until something is changed. Empty for all other errors."""
+    """Explains a TLS error that a retry cannot fix, such as an expired certificate. Returns "" for any other error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         fallback = f"its certificate is not valid: {error.verify_message}"
         return OF_VERIFICATION.get(error.verify_code, fallback).format(host=host)

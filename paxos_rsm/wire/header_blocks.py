@@ -42,7 +42,7 @@ class HeaderError(Exception):
 
 
 class Head:
-    """A decoded header block. The layer above may keep its interpretation in ``note``."""
+    """A decoded header block. Streams with identical headers may share one, and cache its parsed form in ``note``."""
 
     __slots__ = ("fields", "is_interim", "is_request", "malformed", "note", "pseudo", "size")
 
@@ -67,11 +67,12 @@ class Head:
 
 
 class _Memo(dict[bytes, T]):
-    """Maps encoded bytes to their meaning. Forgets everything when it exceeds its limit."""
+    """A cache from encoded bytes to their decoded value. It is cleared when it would exceed ``MEMO_BYTES_MAX``."""
 
     bytes_left = MEMO_BYTES_MAX
 
     def remember(self, encoded: bytes, meaning: T, size: int) -> None:
+        """Caches a decoded value of ``size`` bytes, unless it is too large. Clears a full cache first."""
         size += len(encoded)
         if size > MEMO_ENTRY_BYTES_MAX:
             return
@@ -86,13 +87,18 @@ class _Memo(dict[bytes, T]):
 
 
 class HeaderDecoder:
-    """Decodes the header blocks of one peer, in order."""
+    """Decodes the header blocks of one connection, and caches the results because most calls repeat their headers.
+
+    Pass every block, in order, because any of them may change HPACK's dynamic table.
+
+    Invariant: cached blocks are valid for the current table. A block that changes the table clears that cache.
+    """
 
     def __init__(self, list_bytes_max: int) -> None:
         self._decoder = Decoder(max_header_list_size=list_bytes_max)
         self._list_bytes_max = list_bytes_max
         self.known: _Memo[Head] = _Memo()
-        """Heads of blocks that do not depend on the dynamic table."""
+        """The cached blocks, decoded since the dynamic table last changed."""
         self._fields: _Memo[Field] = _Memo()
         self._has_table = True
 
@@ -111,7 +117,10 @@ class HeaderDecoder:
         return head
 
     def _decode(self, block: bytes) -> tuple[tuple[Field, ...], bool]:
-        """Returns the fields of a block, and whether the same bytes will always have the same meaning."""
+        """Decodes a block with the hpack library. Returns its fields, and whether they may be cached.
+
+        They may be cached if the block left the dynamic table unchanged. Raises HeaderError.
+        """
         if _size_updates(block) > SIZE_UPDATES_MAX:
             raise HeaderError("a header block changes the size of the table too often")
         decoder = self._decoder
@@ -163,7 +172,7 @@ def _size(field: Field) -> int:
 
 
 def _size_updates(block: bytes) -> int:
-    """Counts the changes of the table's size at the start of a block, up to one above the limit."""
+    """Counts the dynamic table size updates at the start of a block. Stops once they exceed ``SIZE_UPDATES_MAX``."""
     at = count = 0
     while at < len(block) and 0x20 <= block[at] < 0x40 and count <= SIZE_UPDATES_MAX:  # RFC 7541, 6.3
         count += 1
@@ -210,7 +219,7 @@ def _field_end(block: bytes, at: int) -> int:
 
 
 def encode_field(name: bytes, value: bytes) -> bytes:
-    """Encodes a literal field that touches no table."""
+    """Encodes a header as an HPACK literal without indexing (RFC 7541, 6.2.2), which is valid on any connection."""
     return b"\0" + _encode_string(name) + _encode_string(value)
 
 

@@ -87,11 +87,16 @@ class _ConnectionError(Exception):
 
 @mutable
 class Connection(SendingHalf):
-    """One end of a connection.
+    """One end of an HTTP/2 connection. It parses frames, enforces the protocol, and passes the frames to streams.
 
-    ``send`` takes outgoing bytes, in order. A server passes ``accept``, which makes the stream for a new request. The
-    owner sets ``paused`` while the socket is full and calls :meth:`pump` when it is writable again. Once ``failed`` is
-    set, it closes the socket after it has written everything.
+    It does no I/O. Its owner, usually a ``SocketEnd``, calls :meth:`receive` with incoming bytes and provides ``send``
+    for outgoing ones. A server also provides ``accept``, which creates the stream for a new request.
+
+    Invariants:
+
+    - A stream gets its headers, data and trailers in that order, and no data beyond its receive window.
+    - Once ``failed`` is set, all streams are reset and further input is ignored. The owner must then flush its output
+      and close the socket.
     """
 
     certificate: Mapping[str, Any] | None = None
@@ -104,6 +109,7 @@ class Connection(SendingHalf):
     peer_streams_max: int = ID_MAX
     """Number of calls that the server accepts at once."""
     strikes: int = 0
+    """Penalty points for frames that are cheap for the peer to send, such as pings. Too many end the connection."""
     going_away: bool = False
     """Whether a GOAWAY was sent or received. No more streams can be opened then."""
     is_drained: bool = False
@@ -154,7 +160,7 @@ class Connection(SendingHalf):
         self.send((PREFACE if self.is_client else b"") + frame(SETTINGS, 0, 0, payload) + window)
 
     def open(self, stream_type: Callable[["Connection", int], S]) -> S:
-        """Opens a stream of a client; ``send_head`` must follow. Raises StreamGone."""
+        """Opens a client stream. Call its ``send_head`` next. Raises StreamGone if the connection is ending."""
         if self.going_away or self.failed:
             raise StreamGone(self.failed or "the connection takes no more streams")
         stream = stream_type(self, self._next_id)
@@ -193,7 +199,7 @@ class Connection(SendingHalf):
             stream.was_reset(ErrorCode.CANCEL, self.failed, never_processed=False)
 
     def detach(self) -> None:
-        """Drops the references to the owner and to ended streams, which refer back. Nothing is sent afterwards."""
+        """Breaks the reference cycles with the owner and the streams, so that they are freed. Discards later output."""
         self.send = lambda data: None
         self.on_more = self.on_capacity = self.on_pong = self.on_strikes = self.serve_http = None
         for queue in (self.ready, self.waiting, self.packed):
@@ -203,7 +209,10 @@ class Connection(SendingHalf):
     # ---- receiving -----------------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Handles bytes from the socket, however they are cut."""
+        """Handles bytes from the socket, and keeps an incomplete frame for the next call.
+
+        A protocol violation raises no exception. It resets the stream, or sends GOAWAY and sets ``failed``.
+        """
         if self.failed:
             return
         self.unpacked_bytes = 0
@@ -277,10 +286,11 @@ class Connection(SendingHalf):
     # ---- frames of streams ---------------------------------------------------------------------------------
 
     def _is_idle(self, stream_id: int) -> bool:
-        """Whether the stream was never opened. Neither side may push."""
+        """Whether the stream was never opened (RFC 9113, 5.1). Even IDs never are, because server push is disabled."""
         return stream_id % 2 == 0 or stream_id > (self._next_id - 2 if self.is_client else self._last_id)
 
     def _open_window(self) -> None:
+        """Returns the bytes received since the last WINDOW_UPDATE to the connection's flow-control window."""
         self.send(frame(WINDOW_UPDATE, 0, 0, self._received.to_bytes(4, "big")))
         self._received = 0
 
@@ -398,6 +408,7 @@ class Connection(SendingHalf):
             self._both_have_ended(stream)
 
     def _both_have_ended(self, stream: Stream) -> None:
+        """Removes a stream that both sides have ended, unless it still has queued data to send."""
         if stream.id in self.streams and not stream.has_unsent:
             self.forget(stream)
 
@@ -442,6 +453,7 @@ class Connection(SendingHalf):
         return stream
 
     def _stream_error(self, stream: Stream, code: ErrorCode, reason: str) -> None:
+        """Resets one stream because the peer violated a rule or limit on it (RFC 9113, 5.4.2)."""
         self.strikes += 1
         stream.reset(code)
         stream.was_reset(code, reason, never_processed=False)
@@ -525,7 +537,10 @@ class Connection(SendingHalf):
             self.on_capacity()
 
     def _set_initial_window(self, value: int) -> None:
-        """Applies a new initial window size to all open streams. That is expensive, so it counts as strikes."""
+        """Adjusts the send windows of all open streams to the peer's new initial window size.
+
+        This visits every stream, so it counts toward the peer's flood limit (``strikes``).
+        """
         self.strikes += len(self.streams) // STREAMS_PER_STRIKE
         if self.strikes > self.limits.strikes_max and self.on_strikes is not None:
             self.on_strikes()
@@ -538,6 +553,7 @@ class Connection(SendingHalf):
             stream.mark_ready()
 
     def _apply_setting(self, setting: int, value: int) -> None:
+        """Validates and applies one of the peer's settings. The caller applies the initial window size."""
         if setting == INITIAL_WINDOW_SIZE and value > WINDOW_MAX:
             raise _ConnectionError(f"an initial window of {value}", ErrorCode.FLOW_CONTROL_ERROR)
         if setting == MAX_CONCURRENT_STREAMS:
@@ -551,6 +567,7 @@ class Connection(SendingHalf):
             raise _ConnectionError(f"setting {setting} is {value}")
 
     def _on_ping(self, flags: int, stream_id: int, payload: bytes) -> None:
+        """Answers the peer's PING, or handles its answer to a PING from :meth:`ping` or :meth:`drain`."""
         if stream_id != 0:
             raise _ConnectionError("PING on a stream")
         if len(payload) != 8:

@@ -18,7 +18,10 @@ WINDOW_BYTES = 256 * 1024
 
 
 class HttpStream(Stream):
-    """A stream with one request. Replaces the stream with the same id."""
+    """Presents one HTTP/2 stream to an HTTP/1 protocol as a connection with a single request.
+
+    It replaces the gRPC call that was created for the stream before the headers showed that it is not gRPC.
+    """
 
     __slots__ = ("_body_left", "_is_chunked", "_transport")
 
@@ -138,6 +141,7 @@ class _StreamTransport(asyncio.Transport):
         self._protocol.pause_writing()
 
     def close(self) -> None:
+        """Ends the response after its queued data. Resets the stream if the response's headers are incomplete."""
         if self._is_closing:
             return
         if self._head is not None:
@@ -147,7 +151,7 @@ class _StreamTransport(asyncio.Transport):
         self._stream.send_data(b"", end=True)
 
     def abort(self) -> None:
-        """Does nothing after ``close``: the client reads the response as fast as it likes."""
+        """Resets the stream. Does nothing after ``close``, so that a slow client still gets the complete response."""
         if not self._is_closing:
             self.lose()
             self._stream.reset(ErrorCode.INTERNAL_ERROR)
@@ -177,7 +181,10 @@ class _StreamTransport(asyncio.Transport):
 
 
 def _to_http1_request(head: Head, *, is_chunked: bool) -> bytes:
-    """Encodes the headers for HTTP/1.0. The decoder has refused line ends, so no value can add a header."""
+    """Converts HTTP/2 request headers to an HTTP/1.0 request line and headers.
+
+    Header injection is impossible, because the connection has already refused values with line breaks.
+    """
     pseudo = head.pseudo
     fields = [
         (name, value) for name, value in head.fields if name[:1] != b":" and name not in (b"host", b"te")

@@ -21,6 +21,8 @@ _LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
 
 
 class InnerChannel(Channel):
+    """A channel to a server in the same process. Its calls carry the address and certificate of an HTTP client."""
+
     def __init__(
         self, server: RpcServer, peer: object = None, certificate: Mapping[str, Any] | None = None
     ) -> None:
@@ -38,11 +40,15 @@ class InnerChannel(Channel):
         self.abandon()
 
     def delaying_answers(self) -> AbstractContextManager[None]:
-        """Marks a block in which the server's own work keeps responses unread. The client is not slow meanwhile."""
+        """Returns a context manager in which the memory budget does not treat this client as a slow reader.
+
+        Use it while responses stay unread because of the server's own work.
+        """
         budget = self._server.calls.budget
         return nullcontext() if budget is None else budget.answers.delaying(peer_name(self._peer))
 
     async def _connect(self, end: SocketEnd) -> None:
+        """Connects ``end`` to the server through a pair of in-memory transports."""
         # A window for any message: the caller has already reserved its memory (memory_budget.py).
         limits = self._server.limits
         window = limits.message_bytes_max + PREFIX_BYTES

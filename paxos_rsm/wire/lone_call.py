@@ -40,9 +40,10 @@ ALIVE_FACTOR = 3
 def call(
     host: str, port: int, method: str, request: bytes, timeout_s: float, *others: tuple[str, int]
 ) -> bytes | None:
-    """Returns the response, or None if there is none in time, or anything other than a plain successful response.
+    """Makes a unary call and returns its response. Returns None after a timeout, an error or anything unexpected.
 
-    One of the ``others`` gets the call if it is much nearer. The time that connecting took is added to ``timeout_s``.
+    If ``host`` does not accept the connection within ``HEAD_START_S``, the ``others`` are tried in parallel. The first
+    server to accept gets the call. The timeout grows by the time that connecting took.
     """
     if len(request) > REQUEST_BYTES_MAX:
         return None
@@ -51,7 +52,10 @@ def call(
     attempts: dict[socket.socket, tuple[str, int]] = {}
 
     def response_chunks() -> "Iterator[bytes]":
-        """Yields what the server sends until the timeout, which ``ALIVE_FACTOR`` may extend."""
+        """Yields the server's bytes until the timeout.
+
+        Waits ``ALIVE_FACTOR`` times as long if the server has sent something and no other server connects as quickly.
+        """
         due = began + 2 * connect_s
         is_alive = False
         for chunk in _chunks(connection, due + timeout_s):
@@ -79,7 +83,10 @@ def call(
 def _first_connection(
     servers: list[tuple[str, int]], attempts: dict[socket.socket, tuple[str, int]], timeout_s: float
 ) -> socket.socket | None:
-    """Returns the first connection that succeeds in time. Adds all sockets to ``attempts``, each with its server."""
+    """Starts connecting to the servers ``HEAD_START_S`` apart. Returns the first connected socket, or None.
+
+    Records every socket and its server in ``attempts``. The caller must close them.
+    """
     pending: list[socket.socket] = []
 
     def connected(wait_s: float) -> socket.socket | None:

@@ -63,7 +63,11 @@ class _Waiter(NamedTuple):
 
 
 class Allocation:
-    """The bytes of one message or queue. The pool calls ``end`` with a reason to end their call."""
+    """Accounts for the memory of one message or queue in a pool.
+
+    An allocation is in one of four states: unused, waiting for a reservation, reserved, or counted without a
+    reservation. To refuse or reclaim the memory, the pool calls ``end(reason)``, which must end the client's call.
+    """
 
     __slots__ = ("client", "end", "idle_since", "is_reserved", "pool", "size_bytes", "waiter")
 
@@ -91,13 +95,16 @@ class Allocation:
         return self.is_reserved
 
     def queue(self, size_bytes: int, resume: Callable[[], None], kept_bytes: int) -> None:
-        """Like :meth:`ask`, but never succeeds at once. An allocation that had a reservation goes first."""
+        """Joins the wait queue for a reservation, even if memory is free. The arguments are those of :meth:`ask`.
+
+        An allocation that already has a reservation releases it, and gets priority in the queue.
+        """
         is_next = self.is_reserved
         self.release()
         self.pool.enqueue(self, size_bytes, resume, kept_bytes + ALLOCATION_BYTES, is_next=is_next)
 
     def count(self, size_bytes: int) -> None:
-        """Sets the size of the allocation, whose bytes are in memory already."""
+        """Records that this allocation now occupies ``size_bytes``. Never waits, even if the pool is full."""
         self.pool.enter(self, size_bytes, is_reserved=self.is_reserved)
 
     def count_as_reserved(self, size_bytes: int) -> None:
@@ -105,12 +112,12 @@ class Allocation:
         self.pool.enter(self, size_bytes, is_reserved=True)
 
     def wait_for_client(self) -> None:
-        """Marks the bytes as waiting for the client, so that they count against it if it is slow."""
+        """Marks the allocation as idle until its client sends or reads. The pool may end it if that client is slow."""
         if self.idle_since is None:
             self.idle_since = self.pool.checks
 
     def moved(self, size_bytes: int) -> None:
-        """Records that the client has sent or read some bytes. That only matters while the pool runs its checks."""
+        """Records that the client has sent or read ``size_bytes``. The pool measures speeds while memory is short."""
         if self.pool.timer is not None:
             self.pool.moved[-1][self.client] += size_bytes
 
@@ -126,7 +133,15 @@ class Allocation:
 
 
 class MemoryPool:
-    """A pool of memory. The server works on at most ``at_once_bytes`` of large messages at a time."""
+    """Shares a memory limit among all clients, so that large messages wait instead of exhausting the server.
+
+    ``at_once_bytes`` also limits the large messages that the server works on at the same time. Invariants:
+
+    - An allocation is in ``allocations`` or in ``waiters``, never in both.
+    - Reservations are granted in the order of ``waiters``, which gives each client a fair share of the bytes.
+    - If nothing is reserved, a message of any size is admitted.
+    - The check for slow clients runs while any allocation waits or the pool is under pressure.
+    """
 
     def __init__(self, bytes_max: int, at_once_bytes: int | None = None) -> None:
         self._loop = asyncio.get_running_loop()
@@ -206,6 +221,7 @@ class MemoryPool:
             self._admit_soon()
 
     def _add(self, allocation: Allocation, size_bytes: int) -> None:
+        """Adds ``size_bytes``, which may be negative, to the pool's total of reserved or unreserved bytes."""
         if allocation.is_reserved:
             self.large_bytes += size_bytes
             self._charged_bytes += max(-self._item_bytes_max, min(size_bytes, self._item_bytes_max))
@@ -227,7 +243,7 @@ class MemoryPool:
         return self._has_memory_for(size_bytes)
 
     def _has_memory_for(self, size_bytes: int) -> bool:
-        """Whether the memory limit allows a reservation of this size. The only reservation may have any size."""
+        """Whether a reservation of this size is within the memory limit. If nothing is reserved yet, any size is."""
         used_bytes = self._charged_bytes + self.small_bytes
         return not self.large_bytes or used_bytes + min(size_bytes, self._item_bytes_max) <= self._bytes_max
 
@@ -240,7 +256,11 @@ class MemoryPool:
         *,
         is_next: bool,
     ) -> None:
-        """Adds a waiter behind its client's earlier ones, or at the current turn if ``is_next``."""
+        """Adds an allocation to the wait queue, with fair queueing among clients.
+
+        The more bytes its client has requested, the further back it goes, unless ``is_next`` gives it priority. If the
+        waiters themselves hold more memory (``kept_bytes``) than the pool's limit, the last ones are refused.
+        """
         turn = self._turn
         if not is_next:
             turn = max(turn, self._last_turns.get(allocation.client, 0)) + size_bytes
@@ -290,7 +310,10 @@ class MemoryPool:
             self.timer = self._loop.call_later(CHECK_S, self._check)
 
     def _check(self) -> None:
-        """Runs periodically while memory is short. Stops waiting for idle messages, and ends slow calls."""
+        """Measures the clients' speeds every ``CHECK_S`` while memory is short, and ends the calls of slow clients.
+
+        Messages whose clients have stalled also stop counting toward ``at_once_bytes``, so that others can start.
+        """
         if not (self.waiters or self.is_under_pressure):
             self.timer = None
             self._last_turns.clear()
@@ -310,7 +333,10 @@ class MemoryPool:
         return allocation.idle_since is not None and self.checks - allocation.idle_since >= checks
 
     def _end_slow(self) -> None:
-        """Ends the idle allocations of slow clients, the largest client first, as long as that helps others."""
+        """Frees memory by ending the stalled calls of slow clients, starting with the client that holds the most.
+
+        Stops once memory is no longer short, or once the remaining slow clients hold little and the queue can advance.
+        """
         if not self.is_under_pressure and (
             not self.waiters or self._has_memory_for(self.waiters[0].size_bytes)
         ):
@@ -341,13 +367,18 @@ class MemoryPool:
                     self._end(allocation, TOO_SLOW)
 
     def _end(self, allocation: Allocation, reason: str) -> None:
+        """Removes an allocation, and tells its owner to end the call."""
         self.ended += 1
         self.remove(allocation)
         allocation.end(reason)
 
 
 class MemoryBudget:
-    """The pools of a server, with their limits. At most ``at_once_bytes`` of large requests are executed at once."""
+    """The three memory pools of a server: for requests, responses and events.
+
+    They are separate so that requests cannot take the memory that their own responses need, which would deadlock.
+    ``at_once_bytes`` limits the large requests that are executed at the same time.
+    """
 
     def __init__(
         self, requests_bytes: int, at_once_bytes: int, answers_bytes: int, events_bytes: int

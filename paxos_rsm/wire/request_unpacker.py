@@ -65,7 +65,11 @@ class RequestUnpacker:
         return self._next is None
 
     def unpack(self, call: PackedCall, message: bytes, allocation: Allocation | None) -> bytes | None:
-        """Returns the content of a message, or None after pausing or ending the call. ``allocation`` counts it."""
+        """Returns the decompressed message. Returns None if the call has failed, or is paused and will try again.
+
+        The call is paused while earlier messages are unread, while its connection has used up ``UNPACK_BYTES``, or
+        until a large message has a memory reservation. ``allocation`` is the call's entry in the request pool.
+        """
         connection = self._connection
         bytes_max = connection.limits.message_bytes_max
         if call.has_unread or call.is_over:
@@ -101,14 +105,14 @@ class RequestUnpacker:
             connection.on_strikes()
 
     def all_taken(self, call: PackedCall) -> None:
-        """Resumes a message that has waited for the method to take those before it."""
+        """Resumes decompression if it was paused until the call's handler had read all earlier messages."""
         if self._next is _Unpacking.AFTER_READER:
             self._next = None
             asyncio.get_running_loop().call_soon(call.resume_parsing)
 
 
 def _unpack_some(connection: Connection) -> None:
-    """Continues the streams whose compressed messages wait for the connection's next turn."""
+    """Resumes paused calls until they have decompressed ``UNPACK_BYTES``. The rest wait for the next loop iteration."""
     connection.unpacked_bytes = 0
     while connection.packed and connection.unpacked_bytes <= UNPACK_BYTES:
         connection.packed.popleft()()

@@ -26,7 +26,11 @@ class RespondingCall(Protocol):
 
 
 class ResponseMemory:
-    """The reservation and the backlog of one call. Invariant: a call that is over has neither."""
+    """Counts one call's responses in the memory budget before they reach the stream's send queue.
+
+    It holds the reservation for the next large response, and an allocation for the backlog that the handler has queued.
+    Invariant: a call that is over has neither.
+    """
 
     __slots__ = ("_call", "_connection", "_reservation", "backlog")
 
@@ -63,7 +67,7 @@ class ResponseMemory:
         return reservation.is_reserved
 
     async def reserve(self, size_bytes: int) -> None:
-        """Like :meth:`try_reserve`, for the call's task."""
+        """Waits until memory is reserved for a response of about this size. See :meth:`try_reserve`."""
         is_reserved = asyncio.Event()
         if not self.try_reserve(size_bytes, is_reserved.set):
             await is_reserved.wait()
@@ -76,7 +80,10 @@ class ResponseMemory:
             self._call.count_unsent_as_reserved()
 
     def count_backlog(self, size_bytes: int, *, are_events: bool = False) -> None:
-        """Counts the method's queue for the client in the memory budget. ``backlog`` is None for a small queue."""
+        """Records in the memory budget that the handler has ``size_bytes`` queued for the client.
+
+        A queue of up to ``BACKLOG_FREE_BYTES`` is not counted. ``are_events`` selects the pool for events.
+        """
         budget = self._connection.budget
         if size_bytes > BACKLOG_FREE_BYTES and budget is not None and not self._call.is_over:
             if self.backlog is None:
@@ -110,12 +117,13 @@ class ResponseMemory:
 
 
 def _must_read_first(connection: Connection) -> bool:
+    """Whether the client must read its queued responses before it gets more, because memory is short."""
     budget = connection.budget
     return budget is not None and budget.answers.is_under_pressure and connection.unsent_bytes > SMALL_BYTES
 
 
 def continue_reads(connection: Connection) -> None:
-    """Continues the calls of :meth:`ResponseMemory.waits_for_client` while the client reads."""
+    """Resumes the calls that waited for their client to read earlier responses, until it falls behind again."""
     while connection.waiting and not _must_read_first(connection):
         connection.waiting.popleft()()
 

@@ -22,6 +22,12 @@ CLOSE_S = 1.0
 
 
 class RpcServer:
+    """Owns the listening sockets and the connections of a gRPC server, so that it can shut them down gracefully.
+
+    Call :meth:`add_port` for each address, and then :meth:`start`. The server tracks each connection until it is lost
+    or passed to ``fallback``, which then owns it.
+    """
+
     def __init__(
         self, calls: ServerCalls, limits: Limits | None = None, fallback: Fallback | None = None
     ) -> None:
@@ -93,6 +99,7 @@ class RpcServer:
                 end.close()
 
     def _forget_undrained(self, end: SocketEnd) -> None:
+        """Notes that no new call can arrive on ``end``. Wakes :meth:`drain` once that holds for all connections."""
         if self._undrained is not None:
             self._undrained.discard(end)
             if not self._undrained:

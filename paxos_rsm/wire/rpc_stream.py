@@ -32,10 +32,19 @@ _prefix, _prefix_of = PREFIX.pack, PREFIX.unpack_from
 
 
 def prefixed(message: bytes) -> bytes:
+    """Returns the message with gRPC's five-byte prefix: the flag for "not compressed", and the length."""
     return _prefix(0, len(message)) + message
 
 
 class RpcStream(Stream):
+    """Converts between the bytes of an HTTP/2 stream and gRPC messages. Client and server calls derive from it.
+
+    Invariants:
+
+    - Messages are delivered whole, decompressed and in order.
+    - The receive window is not reopened while messages wait for the reader, so a slow reader slows the sender down.
+    """
+
     __slots__ = (
         "_messages",
         "_partial",
@@ -144,7 +153,10 @@ class RpcStream(Stream):
         return True
 
     def unpack(self, message: bytes) -> bytes | None:
-        """Returns the content of a compressed message, or None after ending the stream or pausing it."""
+        """Returns the decompressed message. Fails the stream and returns None if it is invalid or exceeds a limit.
+
+        An override may also return None after :meth:`pause_parsing`, to postpone the message.
+        """
         connection = self.connection
         unpacked = self.decompress(message, connection.limits.message_bytes_max)
         if unpacked is None:
@@ -196,7 +208,10 @@ class RpcStream(Stream):
         self._wake_reader()
 
     def resume(self, on_message: Callable[[bytes], None]) -> None:
-        """Passes queued and later messages to ``on_message``. To pause again, it sets ``self.on_message`` to None."""
+        """Passes the queued messages, and all later ones, to the callback ``on_message``.
+
+        The callback can pause the delivery again by setting ``self.on_message`` to None.
+        """
         self.on_message, messages = on_message, self._messages
         while messages and self.on_message is not None:
             on_message(messages.popleft())
@@ -204,6 +219,7 @@ class RpcStream(Stream):
             self.all_taken()
 
     def all_received(self) -> None:
+        """Called when the peer has ended its side of the stream after its last message."""
         self._wake_reader()
 
     def _wake_reader(self) -> None:
@@ -233,15 +249,17 @@ class RpcStream(Stream):
 
     @property
     def has_unread(self) -> bool:
-        """Whether messages wait for ``resume``."""
+        """Whether received messages are queued for :meth:`read` or :meth:`resume`."""
         return bool(self._messages)
 
     @property
     def is_complete(self) -> bool:
+        """Whether no further messages will follow those that are already queued."""
         return self.peer_ended and not self.is_held
 
     @property
     def arriving_bytes(self) -> int:
+        """Received bytes that have not been parsed into messages yet."""
         return 0 if self._partial is None else len(self._partial)
 
     # ---- sending -------------------------------------------------------------------------------------------
@@ -290,6 +308,7 @@ class RpcStream(Stream):
         self.end_with(RpcError(code_of_reset(code), reason, never_processed=never_processed))
 
     def end_with(self, error: RpcError) -> None:
+        """Records the stream's first error, drops unparsed data, and wakes the reader and the writer."""
         if self.error is None:
             self.error = error
         self._partial = None

@@ -50,7 +50,13 @@ _read_buffer = _ReadBuffer()
 
 
 class SocketEnd(asyncio.BufferedProtocol):
-    """Connects one socket and the HTTP/2 core. ``on_lost`` is called once, when the socket is closed."""
+    """The asyncio protocol that gives an HTTP/2 ``Connection`` (``core``) its socket and its timers.
+
+    It batches writes, pings a silent peer, and disconnects a peer that floods it. Invariants:
+
+    - Bytes reach the socket in the order in which ``core`` produced them.
+    - ``on_lost`` is called at most once: when the socket is closed, or when ``fallback`` takes it over.
+    """
 
     def __init__(
         self,
@@ -89,6 +95,7 @@ class SocketEnd(asyncio.BufferedProtocol):
     # ---- callbacks of the transport ------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Configures the new socket. A client then sends its preface, and a server starts to wait for one."""
         self._loop = asyncio.get_running_loop()
         self._now = clock_of(self._loop)
         self._buffer = _read_buffer.buffer
@@ -147,6 +154,7 @@ class SocketEnd(asyncio.BufferedProtocol):
             self.close()
 
     def eof_received(self) -> bool:
+        """Returns False, so that asyncio closes the connection when the peer closes its side."""
         return False
 
     def pause_writing(self) -> None:
@@ -204,6 +212,7 @@ class SocketEnd(asyncio.BufferedProtocol):
     # ---- sending -------------------------------------------------------------------------------------------
 
     def _start(self) -> None:
+        """Sends our HTTP/2 settings, and replaces the handshake timeout with the keepalive timer."""
         self._is_started = True
         self.core.start()
         if self._timer is not None:
@@ -229,11 +238,13 @@ class SocketEnd(asyncio.BufferedProtocol):
             self._loop.call_soon(self._flush_due)
 
     def _flush_due(self) -> None:
+        """Runs the flush that :meth:`_flush_soon` has scheduled, including data that the streams have queued."""
         self._flush_is_due = False
         self.core.pump()
         self._flush()
 
     def _flush(self) -> None:
+        """Writes the buffered bytes to the socket. Aborts the connection if the peer leaves too much unread."""
         out = self._out
         if not out:
             return
@@ -266,11 +277,15 @@ class SocketEnd(asyncio.BufferedProtocol):
             protocol.data_received(data)
 
     def _serve_http(self, call: Stream, head: Head, ended: bool) -> None:
+        """Passes an HTTP/2 request that is not gRPC to a new instance of the fallback protocol."""
         if self.transport is not None and self._fallback is not None:
             HttpStream(self.core, call, self.transport).begin(self._fallback(), head, ended)
 
     def _check_strikes(self) -> None:
-        """Ends the connection if the peer has reached the limit of strikes within ``strikes_s``. Resets the count."""
+        """Handles a peer that has exceeded ``strikes_max``, the limit on pings, resets and similar cheap frames.
+
+        If that took less than ``strikes_s``, it is a flood, and the connection ends. Otherwise the count starts again.
+        """
         now, limits = self._now(), self.core.limits
         if now - self._strikes_since < limits.strikes_s:
             self.core.go_away(ErrorCode.ENHANCE_YOUR_CALM, "too many pings, resets or empty frames")

@@ -148,6 +148,7 @@ class _Handshake:
         self._end: ssl.SSLObject | None = None
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        """Creates the connection's SSL object for asyncio, and keeps it to inspect a failed handshake later."""
         self._end = self._context.wrap_bio(*args, **kwargs)
         self._end.reports_refusal = True  # type: ignore[attr-defined]
         return self._end
@@ -162,7 +163,7 @@ class _Handshake:
 
 
 class _Admission(asyncio.Protocol):
-    """Passes a connection on after its handshake, if the owner of the certificate is admitted."""
+    """A temporary protocol that checks the client's certificate after the handshake, then installs the real one."""
 
     def __init__(self, tls: PortTls, connect: Callable[[], asyncio.BaseProtocol], host: str) -> None:
         self._tls = tls
@@ -185,7 +186,7 @@ class _Admission(asyncio.Protocol):
 
 
 def _shrink_buffer(transport: Any) -> None:
-    """Replaces the read buffer that asyncio has made. Does nothing if this version of asyncio has none."""
+    """Shrinks asyncio's TLS read buffer to ``BUFFER_BYTES`` to save memory. Does nothing if there is no such buffer."""
     protocol: Any = getattr(transport, "_ssl_protocol", None)
     if hasattr(protocol, "_ssl_buffer_view") and hasattr(protocol, "max_size"):
         protocol.max_size = BUFFER_BYTES
@@ -210,7 +211,7 @@ def _no_stream(_core: Connection, _stream_id: int) -> Stream:
 
 
 def _why_refused(error: BaseException, has_begun: bool) -> str:
-    """Returns the reason for the log. Empty if the other end has only connected and closed, as probes do."""
+    """Explains a failed TLS handshake for the log. Returns "" if the client only connected and left, as probes do."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code == WRONG_PURPOSE:
             return "its certificate is not one for clients; issue one for this purpose"

@@ -21,7 +21,10 @@ AF_UNIX: int = getattr(socket, "AF_UNIX", 0)
 
 @contextmanager
 def short_path(path: str) -> Iterator[str]:
-    """Yields an address for the socket at ``path``, through a link to its folder if it is too long. Raises OSError."""
+    """Yields a path with which to bind or connect to the Unix socket at ``path``. Raises OSError.
+
+    The system limits the length of socket addresses, so a long path is shortened by a temporary link to its directory.
+    """
     if not AF_UNIX:
         raise OSError(errno.EAFNOSUPPORT, "this system has no Unix sockets; give host:port")
     directory, name = os.path.split(path)
@@ -34,7 +37,10 @@ def short_path(path: str) -> Iterator[str]:
 
 @contextmanager
 def _link_to(directory: str) -> Iterator[str]:
-    """Provides a short link to a folder. Linux has one for each open file, even if no file system can be written."""
+    """Yields a short, temporary path to ``directory``.
+
+    On Linux it is in ``/proc/self/fd``, which needs no writable file system. Elsewhere it is a symbolic link.
+    """
     if hasattr(os, "O_PATH") and os.path.isdir(OPEN_FILES):
         folder = os.open(directory, os.O_PATH)
         try:
@@ -54,7 +60,7 @@ class SocketFile(socket.socket):
     """A Unix socket that is bound to a file. Closing it removes the file, unless another socket has replaced it."""
 
     def __init__(self, path: str) -> None:
-        """Raises OSError."""
+        """Binds a socket to ``path``, replacing a socket file on which no process listens. Raises OSError."""
         super().__init__(AF_UNIX)
         self._path = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
         self._file: os.stat_result | None = None

@@ -111,6 +111,15 @@ Answer: TypeAlias = Callable[[HttpRequest], Awaitable[Response]]
 
 
 class HttpConnection(asyncio.Protocol):
+    """Serves one HTTP/1.1 client, and limits the memory and time that a slow client can take.
+
+    The transport's callbacks buffer data and wake one task, which handles the requests. Invariants:
+
+    - Requests are answered one at a time, in order.
+    - Reading pauses when the client is more than ``AHEAD_BYTES_MAX`` ahead of the task.
+    - Losing the connection cancels the task and its gRPC calls, and releases the request's memory.
+    """
+
     def __init__(
         self,
         answer: Answer,
@@ -119,7 +128,10 @@ class HttpConnection(asyncio.Protocol):
         descriptor_max: int,
         budget: MemoryBudget,
     ) -> None:
-        """The connection is in ``connections`` while it is open. It is refused above ``descriptor_max``."""
+        """The connection adds itself to ``connections`` while it is open.
+
+        It closes at once if its file descriptor is above ``descriptor_max``.
+        """
         self.transport: asyncio.Transport
         self.task: asyncio.Task[None] | None = None
         self.is_answering = False
@@ -261,9 +273,9 @@ class HttpConnection(asyncio.Protocol):
         return HttpRequest(event.method.decode(), path, query, headers, self)
 
     async def more_of_body(self) -> bytes:
-        """Returns the next part of the body; empty at its end. Raises StatusError if it is not what the headers say.
+        """Returns the next part of the request body, or ``b""`` at its end. Raises StatusError if it is malformed.
 
-        Joins chunks that have arrived together: a client may send each byte in one.
+        Chunks that have arrived together are joined, because a client may send very small ones.
         """
         part = bytearray()
         try:
@@ -405,7 +417,7 @@ class HttpConnection(asyncio.Protocol):
                     await self._until_client_acts()
 
     async def _end(self) -> None:
-        """Closes the connection. The client may still be sending, and could lose the last response by a reset.
+        """Closes the connection gracefully, so that a client that is still sending gets the last response.
 
         Closing a socket with unread data would reset the connection. So what the client sends is read and dropped.
         """
@@ -422,7 +434,7 @@ class HttpConnection(asyncio.Protocol):
     # ---- another protocol after HTTP -----------------------------------------------------------------------
 
     def _switch(self, response: Response) -> None:
-        """Accepts the upgrade that a request without a body has asked for."""
+        """Sends the ``101 Switching Protocols`` response. Later input bypasses h11 and goes to :meth:`receive`."""
         self._http.next_event()  # the end of the request
         reason, fields = HTTPStatus(response.status).phrase, list(response.headers.items())
         head = h11.InformationalResponse(status_code=response.status, reason=reason, headers=fields)
@@ -437,7 +449,10 @@ class HttpConnection(asyncio.Protocol):
         return data
 
     async def send(self, data: bytes) -> None:
-        """Sends bytes, large data in counted pieces. Waits while the client does not read. Raises TimeoutError."""
+        """Sends bytes, and waits while the client does not read. Raises TimeoutError if that takes too long.
+
+        Large data is sent in pieces, and counts in the memory budget meanwhile.
+        """
         if len(data) <= SMALL_BYTES:
             self._write(data)
             await self._until_read()

@@ -71,6 +71,7 @@ class Origins:
         )
 
     def headers(self, origin: str | None) -> dict[str, str]:
+        """Returns the CORS response headers for a request from ``origin``, or none if that origin is not allowed."""
         if origin is None or not self._allows(origin):
             return {}
         return {**CORS_HEADERS, "Access-Control-Allow-Origin": origin}
@@ -101,6 +102,7 @@ class Origins:
         return "*" in self._allowed or origin in self._allowed
 
     def _is_own_page(self, origin: str, address: str, is_secure: bool) -> bool:
+        """Whether the request comes from this server's own web page. ``address`` is its ``Host`` header."""
         return self._is_own(_host_of(f"//{address}")) and _is_same(origin, address, is_secure=is_secure)
 
     def _is_own(self, host: str) -> bool:

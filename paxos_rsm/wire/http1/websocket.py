@@ -99,6 +99,7 @@ class _Websocket:
             yield await self._parts.get()
 
     async def _write(self, messages: AsyncGenerator[bytes, None]) -> None:
+        """Sends each part as a text frame. A part that ends with a line feed completes its message."""
         async with aclosing(messages):
             async for part in messages:
                 if self._frames.state is ConnectionState.OPEN:
