@@ -51,7 +51,13 @@ EQUAL = Difference(StateVerdict.EQUAL, (), 0, 0)
 
 
 class Comparison:
-    """Collects the state digests of this server and its peers, and judges whether they agree."""
+    """Detects a diverged state by comparing this server's state digests with those of its peers.
+
+    The replica periodically calls :meth:`observe`, :meth:`messages` and :meth:`judge`. Invariants:
+
+    - Only digests of the same slot are compared, so a server that merely lags never counts as diverged.
+    - This server is in the ``MINORITY`` only if a majority of the voters agree on a different digest.
+    """
 
     def __init__(self, me: NodeId) -> None:
         self._me = me
@@ -85,6 +91,7 @@ class Comparison:
             self._own = dict(digests)
 
     def heard(self, sender: NodeId, message: StateDigest) -> None:
+        """Stores the digests that a peer has sent, and keeps the newest ``KEPT_MAX`` of that peer."""
         known = self._theirs.setdefault(sender, {})
         for slot, digest in message.pairs:
             # A member that has replaced its state sends a slot again. The new digest counts, and is the newest here.
@@ -162,13 +169,13 @@ class Comparison:
         return self._difference(StateVerdict.UNDECIDED, doubtful) if doubtful else EQUAL
 
     def _agrees_since(self, node: NodeId, slot: Slot) -> bool:
-        """Whether the newest digest that both servers have is equal, and is of a later slot than ``slot``."""
+        """Whether ``node`` agrees with this server again after ``slot``, judging by their newest common slot."""
         known = self._theirs[node]
         newest = max(shared for shared in known if shared in self._own)
         return newest > slot and known[newest] == self._own[newest]
 
     def _difference(self, verdict: StateVerdict, others: Iterable[NodeId]) -> Difference:
-        """Returns the verdict, with the slot at which the latest difference from ``others`` began."""
+        """Builds the result for ``verdict``: finds the slot at which this server last diverged from ``others``."""
         nodes = sorted(others)
         theirs = [self._theirs[node] for node in nodes]
         differing, agreeing = [], [0]

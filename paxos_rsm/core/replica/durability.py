@@ -19,7 +19,12 @@ class _HeldMessages:
 
 
 class DurabilityBarrier:
-    """Invariant: messages leave in order, and only when every earlier batch that needs a sync is durable."""
+    """Holds back promises and votes until they are on disk, so that a crash cannot undo what a peer was told.
+
+    The writes of one turn form a numbered *batch*.
+
+    Invariant: held messages leave in order, and only once every earlier batch that needs a sync is durable.
+    """
 
     def __init__(self, promised: Ballot) -> None:
         self.last_batch = self.durable_batch = self._must_be_durable = 0
@@ -29,7 +34,10 @@ class DurabilityBarrier:
         self._promise_by_batch: dict[int, Ballot] = {}
 
     def add_batch(self, ready: Ready, promised: Ballot) -> bool:
-        """Numbers the writes of ``ready`` as ``last_batch``. Returns whether they need a sync."""
+        """Assigns the next batch number (``last_batch``) to the writes of ``ready``. Returns whether they need a sync.
+
+        ``promised`` is the acceptor's current promise. It becomes ``durable_promise`` once the batch is synced.
+        """
         self.last_batch += 1
         needs_sync = ready.with_marks or not _UNSYNCED.issuperset(map(type, ready.writes))
         if needs_sync:
@@ -39,7 +47,10 @@ class DurabilityBarrier:
         return needs_sync
 
     def hold(self, messages: list[Envelope], now: int) -> bool:
-        """Queues messages behind the batches so far. Returns whether those are durable already."""
+        """Holds messages until all earlier writes that need a sync are durable. ``now`` is the current tick.
+
+        Returns True if they already are. The caller must then call :meth:`release` to get the messages.
+        """
         self.held.append(_HeldMessages(self._must_be_durable, now, messages))
         return self._must_be_durable <= self.durable_batch
 

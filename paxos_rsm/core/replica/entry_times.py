@@ -25,6 +25,8 @@ class _BatchTime:
 
 
 class EntryTimes:
+    """The times of recent writes and syncs, which split a slow request's latency into queue, disk and quorum."""
+
     def __init__(self) -> None:
         self._written: deque[_BatchTime] = deque(maxlen=KEPT)
         self._durable: deque[_BatchTime] = deque(maxlen=KEPT)

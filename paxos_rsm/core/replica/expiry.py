@@ -42,7 +42,10 @@ class Backlog:
         """A slot at or after that of this frame. None while it is in the queue."""
 
     def lag_ticks(self, applied_slot: Slot) -> int:
-        """Returns an upper bound on the ticks that any unapplied frame has waited. Call it on each tick."""
+        """Returns an upper bound on how many ticks the oldest unapplied frame has waited at the leader.
+
+        Call it on each tick, because it also tracks the sample frame from the queue to its slot until it is applied.
+        """
         leading, now = self._node.leadership, self._node.ticks.now
         if leading is None:
             self._applied_until, self._followed_at, self._slot = self._followed_at, now, 0
@@ -63,7 +66,10 @@ class _LastActivity:
 
 
 class Expiry:
-    """The leader's timeouts of all sessions."""
+    """Measures at the leader how long each session has been silent, because the state machine has no clock.
+
+    Invariant: only silence while this server leads counts, so a new leader gives every session its full timeout.
+    """
 
     def __init__(self, ticks: Ticks, tick_ms: int) -> None:
         self.ticks = ticks
@@ -86,10 +92,10 @@ class Expiry:
         attached: Container[int] = (),
         held: Container[int] = (),
     ) -> list[bytes]:
-        """Returns the Expire frames to propose, about once a second. Forgets everything while not leading.
+        """Checks the sessions about once a second, and returns an Expire frame for each that has timed out.
 
-        ``lag_ticks`` is that of the :class:`Backlog`. ``attached`` has the sessions of this server, and ``held`` those
-        with frames in the gate.
+        ``lag_ticks`` (see :class:`Backlog`) do not count as silence. Sessions never time out while they are
+        ``attached`` to this server or ``held`` in the gate. A server that does not lead resets all timeouts.
         """
         if not leading:
             self._seen = {}

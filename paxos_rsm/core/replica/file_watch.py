@@ -24,7 +24,11 @@ CHECK_INTERVAL_S = 1.0
 
 
 class FileWatch:
-    """Watches the files of a running replica. ``from_thread(callback, *arguments)`` calls back on the event loop."""
+    """Notices lost files while the server still has their content in memory, and has them written again.
+
+    It also records disk problems for the server's status. All file I/O runs on other threads, which report to the event
+    loop through ``from_thread(callback, *arguments)``.
+    """
 
     def __init__(
         self,
@@ -87,7 +91,10 @@ class FileWatch:
         log.error("another program has deleted or changed files of the data directory: %s", ", ".join(paths))
 
     def log_waits(self, waits: bool) -> None:
-        """Called when the log starts or stops waiting for space or a writable directory. A wait ends running checks."""
+        """Records and logs that the write-ahead log is blocked by a full disk or lost files, or is writable again.
+
+        A blocked storage thread cannot check the files, so the callers of :meth:`check` stop waiting for it.
+        """
         self.is_log_waiting = waits
         for checked in self._running_checks if waits else ():
             checked.cancel()
@@ -123,5 +130,6 @@ class FileWatch:
             log.error("%s. Do not start a server on this directory again", error)
 
     async def finish_marking(self) -> None:
+        """Waits for the write that :meth:`mark_refused_once` has started, if any."""
         if self._marking is not None:
             await self._marking

@@ -49,7 +49,10 @@ class LogSamples:
         """Checksums that outlast a compaction."""
 
     def keep(self) -> None:
-        """Saves the checksums near the watermark in place of older ones, so that they outlast a compaction."""
+        """Saves the checksums of the latest decided entries, so that they can be compared even after a compaction.
+
+        They replace the checksums that the previous call saved.
+        """
         through = self._node.decided_through
         self._kept = {slot: self._in_log(slot) for slot in range(through - SAMPLED[-1], through + 1)}
 
@@ -81,7 +84,11 @@ class LogSamples:
 
 
 def fork_against(node: Node, forked: Container[int]) -> LogForked | None:
-    """Returns the error that stops ``node`` if a majority or the leader is among the ``forked`` member IDs."""
+    """Returns the error with which this server must stop because of a forked log, or None if it may continue.
+
+    ``forked`` holds the IDs of the members whose logs conflict with this server's. The server must stop if they are a
+    majority of the voters, or include a leader that it reaches through a relay.
+    """
     configuration, route = node.configuration, node.route
     if configuration is None:
         return None

@@ -97,6 +97,7 @@ def restore_initial(directory: DataDirectory, machine: StateMachine, defer: Defe
 
 
 def _restore(machine: StateMachine, initial: InitialState) -> None:
+    """Loads the backup from which the cluster was founded into the state machine, and verifies the whole file."""
     machine_name = initial.backup.head.machine
     try:
         machine.restore(initial.slices)

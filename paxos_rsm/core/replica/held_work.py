@@ -20,7 +20,12 @@ COMMAND_OVERHEAD_BYTES = 4
 
 
 class HeldCommands:
-    """The commands of a session, by sequence number. Lost frames leave gaps between them."""
+    """The commands of one session that wait in the gate, by sequence number.
+
+    Frames may be lost or resent, so there can be gaps, but each number is held only once.
+
+    Invariant: every frame built here has consecutive commands of one caller.
+    """
 
     def __init__(self, session: int, frame_bytes_max: int) -> None:
         self._session = session
@@ -40,7 +45,7 @@ class HeldCommands:
 
     @property
     def has_calls(self) -> bool:
-        """Whether a command may need an effect."""
+        """Whether any held command may be a call of a replicated object, which needs an effect."""
         return bool(self._commands) and self.first_seq < self._calls_below
 
     def add(self, frame: Frame, *, needs_effect: bool) -> None:
@@ -51,12 +56,19 @@ class HeldCommands:
         self.put(frame.first_seq, [Work(command, frame.caller) for command in frame.commands])
 
     def add_probe(self, frame: Frame) -> None:
-        """Keeps only the end of a frame. The log will tell its server whether commands before that end are missing."""
+        """Records where a frame ends, without holding its commands.
+
+        :meth:`take_all` later emits a probe: an empty frame with that sequence number. Its outcome tells the session's
+        server whether it must resend earlier commands.
+        """
         self._received_below = max(self._received_below, frame.received_below)
         self._probed_seq = max(self._probed_seq or 0, frame.first_seq + len(frame.commands))
 
     def put(self, first_seq: int, work: Sequence[Work]) -> None:
-        """Adds consecutive commands. Of two with the same number, it keeps the one with more repeats."""
+        """Adds commands with consecutive sequence numbers, starting at ``first_seq``.
+
+        A duplicate replaces a held command only if its ``repeats`` is higher, so a resend never resets that count.
+        """
         if not self._commands or first_seq < self.first_seq:
             self.first_seq = first_seq
         for seq, each in enumerate(work, first_seq):
@@ -79,7 +91,10 @@ class HeldCommands:
         return work
 
     def take(self, first_seq: int, work: Sequence[Work], effects: Sequence[bytes] = ()) -> list[bytes]:
-        """Removes consecutive commands, and returns their frame. Without commands, that frame is a probe."""
+        """Removes the commands in ``work``, and returns a list of one encoded frame with them and their effects.
+
+        If ``work`` is empty, the frame is a probe, whose outcome shows whether commands before ``first_seq`` are lost.
+        """
         end_seq = first_seq + len(work)
         for seq in range(first_seq, end_seq):
             if removed := self._commands.pop(seq, None):
@@ -101,13 +116,16 @@ class HeldCommands:
         return frames
 
     def take_all(self) -> list[bytes]:
-        """Removes all commands. Returns their frames, followed by the probe that has waited behind them."""
+        """Removes all commands and returns their frames, followed by the probe from :meth:`add_probe`, if any."""
         frames = self.take_below(max(self._commands, default=0) + 1)
         return frames if self._probed_seq is None else frames + self.take(self._probed_seq, ())
 
 
 class HeldTimeouts:
-    """Timeouts in the order of their arrival. The leader proposes each one every second until it is applied."""
+    """The timeouts of objects that wait in the gate, in order of arrival.
+
+    The leader proposes a timeout every second until it is applied, so duplicates are ignored.
+    """
 
     def __init__(self) -> None:
         self._timeouts: dict[bytes | Timeout, Work] = {}
@@ -120,6 +138,7 @@ class HeldTimeouts:
             self._timeouts.setdefault(timeout, Work(timeout))
 
     def put_first(self, work: Sequence[Work]) -> None:
+        """Puts timeouts at the front of the queue, replacing any copies that are already in it."""
         first = {each.item: each for each in work}
         self._timeouts = first | self._timeouts | first  # both their order and their values
 
@@ -127,7 +146,10 @@ class HeldTimeouts:
         return list(islice(self._timeouts.values(), FRAME_ITEMS_MAX))
 
     def take(self, work: Sequence[Work], effects: Sequence[bytes]) -> list[bytes]:
-        """Removes timeouts, and returns a frame of those with effects. The others are outdated, or stay pending."""
+        """Removes the timeouts in ``work``. Returns one frame with those that have an effect, or an empty list.
+
+        A timeout without an effect is not logged. Either it is outdated, or its timer stays armed and fires again.
+        """
         for each in work:
             del self._timeouts[each.item]
         timeouts: list[Any] = [each.item for each, effect in zip(work, effects, strict=True) if effect]

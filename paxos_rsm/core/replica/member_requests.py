@@ -29,7 +29,11 @@ class _WaitingChange:
 
 
 class MemberRequests:
-    """The membership changes that this server has requested and still waits for."""
+    """Retries the membership changes requested at this server, because messages get lost and leaders change.
+
+    Invariant: a request's callback runs at most once, and reports success only when this server's own configuration
+    includes the change.
+    """
 
     def __init__(self, node: Node, resend_ticks: int) -> None:
         self._node = node
@@ -54,6 +58,7 @@ class MemberRequests:
                 self._node.request_change(request_id, waiting.change)
 
     def answered(self, answers: list[ChangeAnswer]) -> None:
+        """Handles the leader's replies. A refusal ends its request, and a success waits for :meth:`decided`."""
         for request_id, refusal, reason in answers:
             waiting = self.waiting.get(request_id)
             if waiting is None or reason == Reason.UNAVAILABLE:
@@ -78,7 +83,10 @@ class MemberRequests:
 
 
 def _includes_change(configuration: Configuration, request_id: int, waiting: _WaitingChange) -> bool:
-    """Whether the configuration includes a change, by this request or (according to the leader) an earlier one."""
+    """Whether ``configuration`` includes the requested change.
+
+    It does if it lists the request's ID, or if the leader has reported success and the change would now be a no-op.
+    """
     if request_id in configuration.changes:
         return True
     try:

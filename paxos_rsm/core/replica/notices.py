@@ -25,7 +25,10 @@ SLOWER = 0.9
 
 
 class Notices:
-    """Makes the notices of a server. Without ``versions``, its state machine needs none."""
+    """Builds notices: the log records that tell the state machine the time and the members' code versions.
+
+    A deterministic state machine cannot look these up itself. If ``versions`` is empty, it needs no notices.
+    """
 
     def __init__(
         self,
@@ -79,5 +82,8 @@ class Notices:
 
 
 def for_leader(notice: list[Timeout]) -> list[Timeout]:
-    """Returns a notice without the forms that may exceed a frame. The leader's gate logs those itself."""
+    """Prepares a notice for sending to the leader, by removing the class forms that may be too large for a frame.
+
+    The leader's gate logs those forms itself, in parts.
+    """
     return [each for each in notice if not (isinstance(each, NewForm) and each.split)]

@@ -14,6 +14,11 @@ place of a leader of an earlier release."""
 
 
 class Padding:
+    """Proposes empty frames in a quiet cluster, until the log reaches the next slot with a state digest.
+
+    Digests are taken only every ``digest_slots`` slots, so the last changes would otherwise not be compared.
+    """
+
     def __init__(self, node: Node, settings: ReplicaSettings) -> None:
         self._node = node
         self._digest_slots = settings.digest_slots
@@ -26,7 +31,7 @@ class Padding:
         """The applied slot, the route and the period in which the last frame was proposed."""
 
     def changed(self, slot: Slot) -> None:
-        """Notes that a slot has a command or an expired timer."""
+        """Notes that ``slot`` changes the state, so the log must reach the next slot at which a digest is taken."""
         if slot > self._digest_slot:
             self._digest_slot = slot + -slot % self._digest_slots  # rounded up to the next digest
             self._changed_at = self._node.ticks.now
@@ -40,7 +45,10 @@ class Padding:
         return node.ticks.now - self._changed_at >= delay_ticks and len(node.configuration.everybody) > 1
 
     def tick(self, applied_slot: Slot) -> list[bytes]:
-        """Returns an empty frame if one is due. At most one per applied slot, or the frames would share a slot."""
+        """Returns an empty frame to propose if padding is due.
+
+        The next frame waits until another slot is applied, because frames proposed together would fill only one slot.
+        """
         # A frame may be lost, so it is proposed again on a new route, and once per period.
         attempt = (applied_slot, self._node.route, self._node.ticks.now // self._delay_ticks)
         if not self.is_due(applied_slot) or self._proposed == attempt:

@@ -27,7 +27,11 @@ class _ReadGroup:
 
 
 class PendingReads:
-    """Invariant (rule 8): a read is served once, after an index that was requested after its arrival is applied."""
+    """Delays linearizable reads until the local state is new enough. Reads that arrive together share a read index.
+
+    Invariant (rule 8): a read is served at most once, and only when this server has applied a read index that was
+    requested after the read arrived.
+    """
 
     def __init__(self, node: Node, on_caught_up: Callable[[], None]) -> None:
         self._node = node
@@ -43,10 +47,14 @@ class PendingReads:
         self.queued.append(done)
 
     def add_granted(self, index: Slot, done: ReadDone) -> None:
+        """Adds a read whose read index is already known. ``done`` is called once that slot is applied."""
         self.granted.append(_ReadGroup([done], index))
 
     def request_index(self) -> None:
-        """Requests one index for all queued reads. The first asks the leader, whose answer can show a forked log."""
+        """Requests one read index for all queued reads. They stay queued if no request can be sent now.
+
+        Until a read has succeeded, the request always goes to the leader, whose answer can reveal a forked log.
+        """
         node = self._node
         if len(self.requested) >= REQUESTS_MAX and not self._is_retry_due:
             return
@@ -61,7 +69,10 @@ class PendingReads:
         return self._node.ticks.now - self._asked_at >= self._node.election_ticks
 
     def _index_min(self) -> Slot:
-        """Returns the lowest correct index for a read that starts now, or 0. A lower one proves a forked log."""
+        """Returns the lowest read index that the leader may grant now. A lower one proves that the logs have forked.
+
+        Returns 0, which disables the check, once a read has succeeded or if the leader is unknown or may be deposed.
+        """
         node = self._node
         if self.has_caught_up or node.route is None:
             return 0

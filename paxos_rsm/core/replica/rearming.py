@@ -36,7 +36,9 @@ class _Step(Enum):
 
 
 class Rearming:
-    """Takes each leadership through the steps of the rearming.
+    """Renews the most urgent leases in one log entry when this server becomes the leader.
+
+    The leader can then renew them in memory, without waiting for the log. Timer requests wait for that entry.
 
     Invariant: each action that :meth:`when_done` has postponed is called once, even if the leadership ends first.
     """
@@ -62,12 +64,17 @@ class Rearming:
 
     @property
     def needs_turn(self) -> bool:
+        """Whether the slot that the current step waits for is applied, so that :meth:`turn` can continue."""
         return (
             self._step in (_Step.RECOVERING, _Step.PROPOSED) and self._machine.applied_slot >= self._awaited
         )
 
     def turn(self) -> None:
-        """Takes the next step if it is due. Call it in each turn, before the leader proposes."""
+        """Advances a new leader's renewal of the leases. Call it in each turn, before the leader proposes.
+
+        The leader holds bulk data back until its recovered entries are applied, and then proposes the renewals first.
+        Once those are applied, the postponed actions run.
+        """
         leadership = self._node.leadership
         if self.leases is None:
             return
@@ -88,7 +95,10 @@ class Rearming:
             self._finish()
 
     def _entry(self, slot: Slot, commands: Sequence[bytes], caller: Caller | None) -> Batch:
-        """Returns the entry for ``slot``, which determines the number of its session."""
+        """Builds the entry for ``slot``, which registers a session, renews the leases in it, and ends it.
+
+        A session's number derives from the slot of its registration, so the entry cannot be built earlier.
+        """
         self._step, self._awaited = _Step.PROPOSED, slot
         session = slot << FRAME_INDEX_BITS
         frames = [

@@ -48,7 +48,7 @@ class Roster:
     _last_leader_ballot: Ballot = NO_BALLOT
 
     def meet(self, member: Member) -> None:
-        """Notes a connected member. Forms the cluster once all founders are known: slot 1 names them (rule 9)."""
+        """Notes a connected member. Once all founders are known, gives the node the first configuration (rule 9)."""
         initial, founders = self._initial, self._founders
         if member.member_id in initial.member_ids:
             founders[member.member_id] = member
@@ -59,6 +59,7 @@ class Roster:
             self._node.set_genesis(Configuration(initial.cluster_id, members, sizes))
 
     def change_route(self, route: Route | None) -> None:
+        """Records a new route to the leader, updates the counters of leader changes, and notifies the watchers."""
         before, self.route = self.route, route
         if route is not None and (before is None or before.leader != route.leader):
             if route.ballot > self._last_leader_ballot:

@@ -60,7 +60,7 @@ class SnapshotHost(Protocol):
         """Does ``work`` after all earlier work, then calls ``done`` between two turns."""
 
     def cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
-        """Returns the same bytes in the pieces in which they are written. Called when the snapshot begins."""
+        """Regroups the state machine's snapshot slices into the pieces that are written to the file one at a time."""
 
     def installing(self, begins: bool) -> None:
         """Called right before a snapshot replaces the state, and right after, before anything is answered from it."""
@@ -73,7 +73,14 @@ class SnapshotHost(Protocol):
 
 
 class SnapshotKeeper:
-    """Takes, fetches and installs snapshots. After the start, only the host's work on files uses ``store``."""
+    """Takes, fetches and installs snapshots as background jobs, so that the server keeps voting meanwhile.
+
+    Invariants:
+
+    - At most one snapshot is taken at a time, and no fetched snapshot is installed meanwhile.
+    - A snapshot is durable before the log is compacted up to it or continues from it (rule 7).
+    - After startup, ``store`` is used only through ``host.work_on_files``, which runs one operation at a time.
+    """
 
     def __init__(self, replica: Replica, store: SnapshotStore, cluster_id: int, host: SnapshotHost) -> None:
         self._replica = replica
@@ -101,7 +108,7 @@ class SnapshotKeeper:
             yield from self._store.read(slot, was_checked=True)[1]
 
     def restore(self, slices: Iterator[bytes]) -> None:
-        """Restores the slices of :meth:`read_base`."""
+        """Loads the snapshot from :meth:`read_base` into the state machine at startup. Does nothing without one."""
         if slot := self._base_slot:
             size = next(info.bytes for info in self._store.infos() if info.slot == slot)
             self._replica.machine.restore(slices)
@@ -109,10 +116,12 @@ class SnapshotKeeper:
 
     @property
     def _base_slot(self) -> Slot:
+        """At startup, the slot of the snapshot that the log continues from; 0 if there is no usable one."""
         node = self._replica.node
         return 0 if node.waits_for_state else node.released_through
 
     def resume(self) -> None:
+        """Tells the transfer about a snapshot that was partly fetched before the restart, so that it can continue."""
         fetched = self._store.partial()
         if fetched is not None:
             self._host.report("resuming the fetch of a snapshot")
@@ -181,7 +190,11 @@ class SnapshotKeeper:
         self._run(self._check_files(done))
 
     def check_after_loss(self, *, has_initial_state: bool) -> None:
-        """Checks the snapshots after other files were lost. Votes wait at once, because the state may be lost, too."""
+        """Checks the snapshots after other files were lost, and holds back this server's votes until that is done.
+
+        ``has_initial_state`` means that the cluster was founded from a backup. That file may be lost too, so a snapshot
+        must replace it.
+        """
         self._needed_slot = max(self._needed_slot, int(has_initial_state))
         self._retry_at = 0
         self.saving += 1
@@ -210,7 +223,7 @@ class SnapshotKeeper:
         done()
 
     def _can_save(self) -> bool:
-        """Whether the disk has lost a state that a snapshot of the state in memory would replace."""
+        """Whether a lost file still needs replacing, and the state in memory is usable and new enough for that."""
         replica = self._replica
         has_state = not (self.installing or replica.node.waits_for_state)
         return has_state and replica.transfer.newest < self._needed_slot <= replica.machine.applied_slot
@@ -235,7 +248,10 @@ class SnapshotKeeper:
                     self._run(self._drop())
 
     def _run(self, job: Job, result: Any = None, error: Exception | None = None) -> None:
-        """Runs a job, between two turns, until it pauses. The end of the pause calls this again."""
+        """Resumes the coroutine ``job`` with a result or an error, and runs it until its next ``_Pause``.
+
+        Then starts the operation that the job waits for, whose completion calls this method again.
+        """
         try:
             begin = job.send(result) if error is None else job.throw(error)
         except StopIteration:
@@ -248,7 +264,7 @@ class SnapshotKeeper:
         begin(partial(self._run, job))
 
     async def _on_files(self, work: Callable[[], T]) -> T:
-        """Lets the host do some work on files. Meanwhile the server continues."""
+        """Runs ``work`` on the host's snapshot thread and returns its result. The server keeps running meanwhile."""
         result: T = await _Pause(partial(self._host.work_on_files, work))
         return result
 
@@ -325,6 +341,7 @@ class SnapshotKeeper:
             self._fetch = None
 
     def _put_aside(self) -> None:
+        """Marks all snapshots as damaged, so that they are neither loaded nor sent to peers."""
         self._store.forget_lost()
         for info in self._store.infos():
             self._store.mark_damaged(info.slot)
@@ -378,7 +395,11 @@ class SnapshotKeeper:
     def _read_fetched(
         self, info: SnapshotInfo, slices: Iterator[bytes], read: Callable[[Iterator[bytes]], T]
     ) -> T:
-        """Returns ``read(slices)``. Raises SnapshotDamaged, and sets the file aside, if it changed after the fetch."""
+        """Passes the slices of a fetched snapshot to ``read``, and returns its result.
+
+        If that fails, verifies the file to find the cause. A corrupt file is set aside and raises SnapshotDamaged, so
+        that the state machine is not blamed for it.
+        """
         try:
             return read(slices)
         except (MachineFailed, SnapshotDamaged) as error:

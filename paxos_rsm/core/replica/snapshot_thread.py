@@ -15,7 +15,10 @@ SLICE_S = 0.005
 
 
 class SnapshotThread:
-    """Does the work of the snapshot keeper in a server. ``fail`` gets every error that the keeper does not handle."""
+    """Runs the snapshot keeper's file operations on one thread, so that they never block the event loop.
+
+    Their callbacks run on the event loop, and never after :meth:`close`. ``fail`` gets any error that they raise.
+    """
 
     def __init__(self, ask_turn: Callable[[], None], fail: Callable[[BaseException], None]) -> None:
         self._ask_turn = ask_turn

@@ -16,7 +16,14 @@ NO_AGE_MS = (1 << 32) - 1
 
 
 class Ticker:
-    """Counts the ticks that pass. The node learns of a tick before the next input, but its work may follow later."""
+    """Converts elapsed time into ticks with a single timer, so that an idle server need not wake for every tick.
+
+    Invariants:
+
+    - The node learns of elapsed ticks before its next input (:meth:`catch_up`). Their periodic work may follow later,
+      and is done once (:meth:`take`).
+    - A pause of the process counts as only a few ticks, so that it does not look like a failure of the leader.
+    """
 
     def __init__(
         self, node: Node, clock: Clock, call_at: Callable[..., Any], wake: Callable[[], None]
@@ -69,13 +76,16 @@ class Ticker:
         self._noticed_at = now
 
     def take(self) -> int:
-        """Returns the number of ticks that have passed. The caller does their work."""
+        """Returns and resets the number of elapsed ticks. The caller must do the periodic work for them."""
         ticks, self.passed = self.passed, 0
         self.ticked_at += ticks * self._clock.tick
         return ticks
 
     def set_timer(self, replica: Replica, *, has_ticked: bool) -> None:
-        """Sets the one timer to the next tick with work, or to the time at which all members are polled."""
+        """Sets the timer for the next tick at which work is due, or for :meth:`widen_poll` if that is earlier.
+
+        ``has_ticked`` means that this turn has done the periodic work. Otherwise, the next tick can only move closer.
+        """
         if has_ticked:
             self.idle = replica.idle_ticks
         elif self.idle > self.passed + 1 and replica.idle_ticks == 1:
@@ -101,6 +111,7 @@ class Ticker:
             self._timer = None
 
     def widen_poll(self) -> None:
+        """Asks all members to confirm the leader's pending reads, if those asked first have still not answered."""
         self.polls_all_at = math.inf
         if self._node.unconfirmed_poll == self._unconfirmed:
             self._node.poll_all()

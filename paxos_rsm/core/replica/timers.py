@@ -56,6 +56,8 @@ class _Queue:
 
 @mutable
 class _Watched:
+    """This server's measurement of one timer: its arming number, its starting tick, and its duration in ticks."""
+
     queue: _Queue
     armed: int = 0
     since: int = 0
@@ -69,7 +71,13 @@ class _Watched:
 
 
 class Timers:
-    """All timers of the state machine, as measured by one server."""
+    """Measures the timers of the state machine, which has no clock, and produces their timeouts at the leader.
+
+    Invariants:
+
+    - A renewable timer gets its full duration after each arming, restart and change of the leader.
+    - A leader restarts a timer in memory only if it proposed the arming itself, and has not proposed the timeout.
+    """
 
     def __init__(
         self,
@@ -100,10 +108,10 @@ class Timers:
         """Timers that the present round of :meth:`_sweep` has not checked yet."""
 
     def note_leader(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> None:
-        """Starts to measure the timers that were armed since the last call, and notes whose the next armings are.
+        """Records the current leader's ballot, and starts to measure the timers armed since the last call.
 
-        ``leading``: this server leads, and has applied everything that it found in the log when it was elected. Before
-        that, it may have lost the leadership without knowing, and have learned of armings by its successor.
+        ``leading`` means that this server leads and has applied all entries that it recovered at its election. Only
+        timers armed after that can be restarted in memory, because earlier ones may come from another leader.
         """
         if ballot != self._ballot:
             self._ballot = ballot
@@ -113,7 +121,10 @@ class Timers:
         self._has_led = leading
 
     def tick(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> list[bytes]:
-        """Returns the timeouts to propose under the leader of ``ballot``, as frames. See :meth:`note_leader`."""
+        """Checks the timers that are due. At the leader, returns frames with the timeouts of those that have expired.
+
+        A timeout is returned again every ``REPEAT_MS`` until it is applied. See :meth:`note_leader` for the arguments.
+        """
         self._by_ticks.now = self.ticks.now
         if self._read_day_ms is not None:
             self._by_day.now = self._read_day_ms()
@@ -195,7 +206,10 @@ class Timers:
         return [Timeout(number, armed)]
 
     def restart(self, timer: int, ballot: Ballot) -> int:
-        """Restarts a timer in the memory of the leader of ``ballot``. Returns its time, or NOT_RESTARTED."""
+        """Restarts a timer in the leader's memory, without a log entry. Returns its duration in milliseconds.
+
+        Returns NOT_RESTARTED if this server did not arm it as the leader of ``ballot``, or has proposed its timeout.
+        """
         # Clients name the timer, and a negative number may be that of an object's.
         watched = self._watched.get(timer) if timer >= 0 else None
         if watched is None or watched.restartable_in != ballot:
@@ -214,7 +228,7 @@ class Timers:
         ]
 
     def remaining_ms(self, timer: int, machine: SessionMachine) -> int:
-        """Returns the milliseconds left on a timer, as measured here; 0 if there is none that can be renewed."""
+        """Returns the milliseconds left on a timer by this server's clock; 0 for an unknown or one-shot timer."""
         self._take_armed(machine)
         watched = self._watched.get(timer + COLLIDING_LEASE) or self._watched.get(timer)
         if watched is None:

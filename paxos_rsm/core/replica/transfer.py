@@ -104,7 +104,14 @@ class _Fetch:
 
 
 class Transfer:
-    """The snapshots that a server fetches and sends."""
+    """The protocol for fetching snapshots from peers and serving them. It emits messages and tasks, and does no I/O.
+
+    Invariants:
+
+    - At most one fetch runs at a time, from one peer.
+    - Parts are passed on for writing in file order, even if they arrive out of order.
+    - Only durable snapshots are offered to peers, and all peers share one rate limit.
+    """
 
     def __init__(
         self,
@@ -146,7 +153,7 @@ class Transfer:
         self._tasks: list[SnapshotTask] = []
 
     def take(self) -> tuple[list[Envelope], list[SnapshotTask]]:
-        """Returns the messages to send and the tasks to perform, once."""
+        """Removes and returns the queued messages to send and file tasks to perform."""
         messages, tasks = self._messages, self._tasks
         self._messages, self._tasks = [], []
         return messages, tasks
@@ -210,6 +217,7 @@ class Transfer:
         self._request_parts()
 
     def _request_parts(self) -> None:
+        """Requests as many further parts as the window allows. A new fetch requests only the first part."""
         fetch = self._fetch
         if fetch is None:
             return
@@ -341,9 +349,11 @@ class Transfer:
         return bool(self._requests) or any(sent.tick > since for sent in self._sent.values())
 
     def offer(self, durable_slot: Slot) -> None:
+        """Makes a durable snapshot available to peers, unless there is a newer one."""
         self.newest = max(self.newest, durable_slot)
 
     def fall_back_to(self, older_slot: Slot) -> None:
+        """Offers peers an older snapshot, or none for 0, because the newest one is lost."""
         self.newest = older_slot
 
     def asked(self, sender: NodeId, message: FetchSnapshot) -> None:
@@ -377,7 +387,7 @@ class Transfer:
         self._send(to, SnapshotChunk(slot, size, offset, data))
 
     def keep_above(self) -> Slot | None:
-        """Returns the lowest slot of the snapshots recently sent to peers, which need the log after it next."""
+        """Returns the slot of the oldest snapshot recently sent to a peer, or None. The peer needs the later log."""
         return min((sent.slot for sent in self._sent.values()), default=None)
 
     def _send(self, to: NodeId, message: FetchSnapshot | SnapshotChunk) -> None:
