@@ -116,7 +116,11 @@ class MembershipRefused(ClientError):
 
 
 class Unavailable(ClientError, ConnectionError):
-    """There was no leader, no quorum or no reachable server. Nothing was changed, so it is safe to retry."""
+    """There was no leader, no quorum or no reachable server. A write was not applied, so it is safe to retry.
+
+    A membership change or a leadership transfer may still have taken effect, for example if its response was lost.
+    Check the client's ``members()`` or ``status()`` before you repeat it.
+    """
 
 
 class ResourceExhausted(ClientError):
