@@ -13,19 +13,19 @@ class LoadMeter:
 
     TCP repairs a loss through that queue, and delivers nothing meanwhile. Such a peer may be silent for longer.
 
-    Invariant: only a delay that lasts while frames keep arriving counts. Data also waits for a frozen peer, and that
-    peer must not gain time.
+    Invariant: only a delay that lasts while frames keep arriving counts. Data also waits for a frozen peer, or
+    for one whose link only trickles, and these peers must not gain time.
     """
 
     def __init__(self, slow_s: float) -> None:
-        """``slow_s`` is the time in transit above which data is slow."""
+        """``slow_s`` is the time in transit above which data is slow: half an election timeout."""
         self._slow_s = slow_s
         self._bulk_at = self._slow_at = -math.inf
         self._sent_bytes = self._received_bytes = 0
         self._message: int | None = None
         self._message_since = 0.0
-        self._was_delayed = False
-        """Whether data was delayed at the previous arrival."""
+        self._delayed_at = -math.inf
+        """Time of the last arrival during a delay."""
 
     def sample(
         self, now: float, sent_bytes: int, received_bytes: int, message: int | None, delay_s: float
@@ -39,11 +39,12 @@ class LoadMeter:
             self._bulk_at = now
         if message is None or message != self._message:
             self._message, self._message_since = message, now
-        if received_bytes > self._received_bytes:
-            is_delayed = max(delay_s, now - self._message_since) > self._slow_s
-            if is_delayed and self._was_delayed and now - self._bulk_at < SLOW_MEMORY_S:
+        is_delayed = max(delay_s, now - self._message_since) > self._slow_s
+        if is_delayed and received_bytes > self._received_bytes:
+            keeps_arriving = now - self._delayed_at <= 2 * self._slow_s
+            if keeps_arriving and now - self._bulk_at < SLOW_MEMORY_S:
                 self._slow_at = now
-            self._was_delayed = is_delayed
+            self._delayed_at = now
         self._sent_bytes, self._received_bytes = sent_bytes, received_bytes
 
     def is_slow(self, now: float) -> bool:
