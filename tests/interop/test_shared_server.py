@@ -13,7 +13,7 @@ import pytest
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.lab.local.ports import PortHolder, port_is_free
-from tests.interop.processes import run, running
+from tests.interop.processes import run, running, wait_for_port
 from tests.interop.programs import ROOT, Unavailable, web_python
 from tests.interop.shared_state import Counter
 
@@ -206,11 +206,10 @@ async def test_the_programs_of_the_manual(application, tmp_path, name):
         except HTTPError as error:
             return error.code
 
-    async with application.running((*name.split(), *commands[name], "program:app")):
-        while port_is_free(application.client_port):  # noqa: ASYNC110  # the server starts without a call
-            await asyncio.sleep(0.02)
-        while port_is_free(application.port):  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
+    async with application.running((*name.split(), *commands[name], "program:app")) as web_server:
+        # `port_is_free` would not do here: its probe occupies the port, so a starting server may fail to listen.
+        await wait_for_port(web_server, application.client_port)  # the server starts without a call
+        await wait_for_port(web_server, application.port)
         assert await asyncio.to_thread(book, "Ann") == 200
         assert await asyncio.to_thread(book, "Bob") == 500  # the seat is taken
 

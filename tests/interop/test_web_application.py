@@ -15,7 +15,7 @@ import pytest
 from examples.web import Seats
 from paxos_rsm import AsyncClient
 from paxos_rsm.lab.local.ports import PortHolder, port_is_free
-from tests.interop.processes import running
+from tests.interop.processes import running, wait_for_port
 from tests.interop.programs import ROOT, web_python
 from tests.support.forms import LONG
 
@@ -77,8 +77,9 @@ class Machine:
 
     async def another_server(self, server):
         """Waits until the workers have replaced the server."""
-        while self.server() in (0, server) or port_is_free(self.client_port):  # noqa: ASYNC110
+        while self.server() in (0, server):  # noqa: ASYNC110
             await asyncio.sleep(0.02)
+        await wait_for_port(self.gunicorn, self.client_port)
 
     def send(self, number):
         """Sends a signal to all processes of the machine."""
