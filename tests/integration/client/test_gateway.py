@@ -90,12 +90,14 @@ def test_health_version_and_metrics_look_like_etcds(servers):
         assert {name: set(samples[name][0][0]) for name in ETCD_SERIES} == ETCD_SERIES
 
 
-def test_health_and_metrics_of_the_last_server_show_that_the_others_died(servers):
-    """This is the last test of the module, because it stops servers."""
-    (alive, *others), (server, *_) = servers
+def test_health_and_metrics_of_the_last_server_show_that_the_others_died(new_cluster):
+    cluster = new_cluster()
+    cluster.start()
+    alive, *others = cluster
+    server = Http(alive.client_port)
     watching = server.open("POST", "/v3/watch", {"create_request": {"key": b64("end")}})
     assert json.loads(watching.readline())["result"]["created"] is True
-    assert server.total("paxos_rsm_spare_voters") == 1
+    eventually(lambda: server.total("paxos_rsm_spare_voters") == 1, "spare voter")
     failures = "etcd_network_peer_sent_failures_total"
     before = server.total(failures)
 

@@ -1,4 +1,4 @@
-"""Three servers that get invalid bytes, are damaged, restarted and killed. All tests share them.
+"""Three servers that get invalid bytes, are damaged, restarted and killed. Most tests share them.
 
 The requests that etcd's services refuse are in ``tests/unit/etcd``.
 """
@@ -43,7 +43,7 @@ ROUNDS = short_or_long(1, 3)
 
 def test_garbage_on_both_ports_causes_no_crash_and_no_error_log(cluster):
     server = cluster["n2"]
-    before = server.pid, status_now(server).boot_count
+    before, earlier_log = (server.pid, status_now(server).boot_count), server.log()
     for port in (server.client_port, server.peer_port):
         for data in NOISE:
             with socket.create_connection(("127.0.0.1", port), timeout=10) as connection:
@@ -58,7 +58,7 @@ def test_garbage_on_both_ports_causes_no_crash_and_no_error_log(cluster):
         calls.ask("KV/Put key: 'alive'")
     assert (server.pid, status_now(server).boot_count) == before
     for word in ("Traceback", "level=error"):
-        assert word not in server.log()
+        assert word not in server.log().removeprefix(earlier_log)
 
 
 def test_the_two_ports_do_not_serve_each_others_services(cluster):
@@ -212,8 +212,9 @@ def flip(file, offset, mask=0x10):
         opened.write(bytes([byte ^ mask]))
 
 
-def test_entries_that_cannot_be_read_are_fetched_from_the_others(cluster):
-    """This is the last test of the module, because the damage stays on the disk."""
+def test_entries_that_cannot_be_read_are_fetched_from_the_others(new_cluster):
+    cluster = new_cluster()  # not the shared one, because the damage stays on the disk
+    cluster.start()
     server = follower_of(cluster)
     with client_at(*cluster.endpoints) as client:
         for number in range(50):

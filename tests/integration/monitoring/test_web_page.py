@@ -1,4 +1,4 @@
-"""The web page of a server in a real browser. All tests share one cluster and one browser."""
+"""The web page of a server in a real browser. Most tests share one cluster and one browser."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +10,7 @@ from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.integration.clients import client_at
 from tests.integration.conftest import NewCluster
 from tests.integration.monitoring.browser import CHROMIUM, Browser
-from tests.integration.waiting import eventually
+from tests.integration.waiting import eventually, make_leader
 
 pytestmark = [
     pytest.mark.skipif(
@@ -40,10 +40,8 @@ class Stage:
         eventually(lambda: text in self.browser.text(selector), f"{text!r} on the page")
 
 
-@pytest.fixture(scope="module")
-def stage(new_shared_cluster: NewCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
-    """Three servers with a folder of counters, and a browser."""
-    cluster = new_shared_cluster(objects={"ids/": "paxos_rsm.recipes:Counter"})
+def _stage(new_cluster: NewCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    cluster = new_cluster(objects={"ids/": "paxos_rsm.recipes:Counter"})
     cluster.start()
     cluster.wait_for_leader()
     with Browser(tmp_path_factory.mktemp("profile")) as browser:
@@ -52,7 +50,30 @@ def stage(new_shared_cluster: NewCluster, tmp_path_factory: pytest.TempPathFacto
         stage.kv.close()
 
 
+@pytest.fixture(scope="module")
+def shared_stage(new_shared_cluster: NewCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    """Three servers with a folder of counters, and a browser."""
+    yield from _stage(new_shared_cluster, tmp_path_factory)
+
+
+@pytest.fixture
+def stage(shared_stage: Stage) -> Iterator[Stage]:
+    """The shared cluster and browser. Some tests make requests fail, but none may cause another error."""
+    yield shared_stage
+    shared_stage.browser.open("about:blank")
+    complaints = [each for each in shared_stage.browser.complaints if '"source": "network"' not in each]
+    shared_stage.browser.complaints.clear()
+    assert not complaints
+
+
+@pytest.fixture
+def own_stage(new_cluster: NewCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    """A cluster and a browser for a single test that changes the cluster permanently."""
+    yield from _stage(new_cluster, tmp_path_factory)
+
+
 def test_the_page_says_that_the_leader_is_gone_and_recovers(stage: Stage) -> None:
+    make_leader(stage.kv, next(server for server in stage.cluster if server is not stage.asked))
     stage.open()
     stage.shows("1 server may fail without an interruption.", "#verdict")
     stage.shows("All servers hear each other.", "#servers")
@@ -445,9 +466,10 @@ def test_without_a_leader_the_page_offers_old_values(stage: Stage) -> None:
     assert stage.browser.text("#copy") == ""
 
 
-def test_with_access_control_the_page_asks_for_a_login_and_shows_the_readable_ranges(stage: Stage) -> None:
-    """This is the last test of the module, because it enables access control."""
-    page = stage.browser
+def test_with_access_control_the_page_asks_for_a_login_and_shows_the_readable_ranges(
+    own_stage: Stage,
+) -> None:
+    stage, page = own_stage, own_stage.browser
     call = "const api = await import('/ui/server_api.js'); await api.call($0, $1);"
     stage.open()
     page.run(call, "auth/user/add", {"name": "root", "password": "secret"})
