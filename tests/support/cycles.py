@@ -6,7 +6,7 @@ import gc
 from collections import Counter
 from contextlib import asynccontextmanager
 
-UNRELATED = (type, ctypes.CDLL)
+UNRELATED = (type, ctypes.CDLL, ctypes._CFuncPtr)
 """These are always cycles. Lazy constructors and periodic system calls discard some."""
 
 

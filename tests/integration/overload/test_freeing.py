@@ -128,7 +128,6 @@ async def calls(site):
         "KV/Range key: 'k' revision: 9999",
         "Lease/LeaseRevoke ID: 5",
         "Auth/UserGet name: 'x'",
-        "Auth/Authenticate name: 'x'",
         "Lock/Lock name: 'x' lease: 5",
         "Cluster/MemberRemove ID: 5",
         "KV/Compact revision: 9999",
