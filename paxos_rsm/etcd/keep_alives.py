@@ -37,14 +37,18 @@ LATE_SHARE = 0.5
 
 RETRY_S = 0.5
 """Seconds after which a keep-alive that waits for the log is retried in the leader's memory."""
+OVERDUE_S = 2.0
+"""Seconds without a reply after which the leader is asked once more. If both replies then arrive together, the second
+one may still count although the first is late."""
 
 
 class _KeepAlive:
-    __slots__ = ("error", "lease", "response", "stream", "task")
+    __slots__ = ("error", "is_retried", "lease", "response", "stream", "task")
 
     def __init__(self, lease: int, stream: "_KeepAliveCall") -> None:
         self.lease = lease
         self.stream = stream
+        self.is_retried = False
         self.response: bytes | None = None
         self.error: tuple[StatusCode, str] | None = None
         """The status of a failure. The exception's traceback would form a reference cycle."""
@@ -134,7 +138,14 @@ class KeepAlives:
 
     def _renew(self, waiting: Sequence[_KeepAlive], *, is_checked: bool) -> None:
         leases = [each.lease for each in waiting]
-        answer = partial(self._on_renewed, waiting, is_checked, self._calls.loop.time())
+        loop = self._calls.loop
+        asked_at, new = loop.time(), [each for each in waiting if not each.is_retried]
+        overdue = loop.call_later(OVERDUE_S, self._retry_in_memory, new)
+
+        def answer(remaining_ms: Sequence[int] | None, *, is_early: bool = False) -> None:
+            overdue.cancel()
+            self._on_renewed(waiting, is_checked, asked_at, remaining_ms, is_early=is_early)
+
         self._replica.timers.ask(leases, answer, restarts=True, done_early=partial(answer, is_early=True))
 
     def _on_renewed(
@@ -144,7 +155,7 @@ class KeepAlives:
         asked_at: float,
         remaining_ms: Sequence[int] | None,
         *,
-        is_early: bool = False,
+        is_early: bool,
     ) -> None:
         """Answers keep-alives from the leader's reply. Those that it has not renewed in time go through the log.
 
@@ -194,6 +205,7 @@ class KeepAlives:
         with suppress(StatusError):  # the server is stopping
             for each in waiting:
                 if each.is_open:
+                    each.is_retried = True
                     self.add(each)
 
     async def _execute(self, keep_alive: _KeepAlive) -> None:

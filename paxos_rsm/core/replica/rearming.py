@@ -83,15 +83,17 @@ class Rearming:
             self._finish()
             if leadership is not None:
                 self._step, self._awaited = _Step.RECOVERING, leadership.recovery_end
-                self._node.hold_bulk()
+                self._node.hold_bulk(True)
         if leadership is None or not self.needs_turn:
             return
         self._timers.note_leader(leadership.ballot, True, self._machine)
         if self._step is _Step.RECOVERING and (commands := self.leases.renewals()):
             self._step, caller = _Step.QUEUED, self.leases.required_caller()
-            self._node.release_bulk(lambda slot: self._entry(slot, commands, caller))
+            self._node.propose_first(lambda slot: self._entry(slot, commands, caller))
+            # On slow links, the poll for the postponed renewals must precede the bulk data, too.
+            self._node.hold_bulk(self._node.has_slow_links)
         else:
-            self._node.release_bulk()
+            self._node.hold_bulk(False)
             self._finish()
 
     def _entry(self, slot: Slot, commands: Sequence[bytes], caller: Caller | None) -> Batch:

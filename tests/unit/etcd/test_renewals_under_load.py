@@ -36,12 +36,12 @@ def lose(stage, *kinds):
     )
 
 
-async def renew(stage, lease=7, token=""):
-    """Returns the TTL, or None if there is no response within two seconds."""
+async def renew(stage, lease=7, token="", timeout_s=2):
+    """Returns the TTL, or None if there is no response in time."""
     stream = RawStream(stage.channel, "Lease/LeaseKeepAlive", token=token)
     await stream.send(kv.LeaseKeepAliveRequest(ID=lease))
     try:
-        return (await asyncio.wait_for(stream.receive(), 2)).TTL
+        return (await asyncio.wait_for(stream.receive(), timeout_s)).TTL
     except TimeoutError:
         return None
 
@@ -142,3 +142,14 @@ async def test_a_lagging_follower_cannot_bypass_access_control(cluster):
     for stage in (leader, other):
         enable_auth(stage.machine)
     assert await renew(follower) is None
+
+
+async def test_a_second_request_answers_a_renewal_whose_first_reply_is_late(cluster):
+    leader, _, follower = cluster
+    await leader.call("Lease/LeaseGrant TTL: 6 ID: 8")
+    await asyncio.sleep(TICKS_S)
+    lose(leader, HeartbeatReply, Forward)
+    renewal = asyncio.create_task(renew(follower, 8, timeout_s=3.9))
+    await asyncio.sleep(3.5)
+    lose(leader, Forward)
+    assert await renewal == 6
