@@ -25,6 +25,8 @@ RAISED = {b"timeout": TimeoutError, b"stop": StopIteration, b"invalid": InvalidA
 
 
 class Fragile(Counter):
+    seen = 0
+
     def apply(self, command, at):
         if command == b"raise":
             raise ValueError("a bug")
@@ -38,7 +40,8 @@ class Fragile(Counter):
         return b"" if request == b"positive" and self.total <= 0 else self.dump()
 
     def has_changed(self):
-        return True
+        before, self.seen = self.seen, self.total
+        return before != self.total
 
 
 async def started(call):
