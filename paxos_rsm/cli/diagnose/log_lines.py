@@ -3,11 +3,11 @@
 import shlex
 from base64 import b64encode
 from contextlib import suppress
-from itertools import groupby
+from itertools import compress, groupby
 from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.cli.output import ballot_text, escaped, text_of
-from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.util.key_ranges import ALL_FROM, Span, prefix_end, span
 from paxos_rsm.util.printable import printable
 
 if TYPE_CHECKING:
@@ -29,11 +29,11 @@ def entry_lines(
     *,
     as_hex: bool = False,
     brief: bool = False,
-    brief_txns: bool = False,
+    keys: Span | None = None,
 ) -> list[str]:
     """Returns a line for each command. ``last_slot`` determines the width of the first column.
 
-    ``brief`` abbreviates a slot with many commands, and ``brief_txns`` a transaction with many operations.
+    ``brief`` abbreviates large slots and transactions. With ``keys``, it keeps only operations that name those keys.
     """
     texts = [] if entry.commands else ["no-op"]
     for (op, user), group in groupby(entry.commands, lambda command: (command.op, command.user)):
@@ -43,16 +43,26 @@ def entry_lines(
         ):  # each server opens several at its start
             texts.append(f"{op.removesuffix('_session')} {len(commands)} sessions")
         else:
-            texts += [_command_text(command, as_hex, brief_txns) + _origin(command) for command in commands]
+            texts += [_command_text(command, as_hex, brief, keys) + _origin(command) for command in commands]
     if brief:
-        texts = _abbreviated(texts)
+        texts = _abbreviated(texts, texts)
     return [_row(str(entry.slot), ballot_text(entry.ballot) or "-", text, last_slot) for text in texts]
 
 
-def _abbreviated(texts: list[str]) -> list[str]:
+def names_key(command: "LoggedCommand", keys: Span) -> bool:
+    """Whether the command's key or range overlaps ``keys``, or that of an operation in one of its branches does."""
+    if not command.key:
+        return any(names_key(each, keys) for each in (*command.success, *command.failure))
+    spans = keys, span(command.key, command.range_end)
+    latest_start = max(start for start, _ in spans)
+    return all(end is None or latest_start < end for _, end in spans)
+
+
+def _abbreviated(texts: list[str], relevant: list[str]) -> list[str]:
+    """Returns ``texts`` if they are few. Otherwise returns the first ``relevant`` ones, and counts the rest."""
     if len(texts) <= BRIEF_ITEMS_MAX:
         return texts
-    kept = texts[: BRIEF_ITEMS_MAX - 1]
+    kept = relevant[: BRIEF_ITEMS_MAX - 1]
     return [*kept, f"... and {len(texts) - len(kept):,} more (pipe the output to see all)"]
 
 
@@ -65,13 +75,18 @@ def _origin(command: "LoggedCommand") -> str:
     return f"  [{', '.join(known)}]" if known else ""
 
 
-def _command_text(command: "LoggedCommand", as_hex: bool, brief: bool = False) -> str:
+def _command_text(
+    command: "LoggedCommand", as_hex: bool, brief: bool = False, keys: Span | None = None
+) -> str:
     if command.HasField("conditions"):
         parts = [_counted(command.conditions, "condition")]
         for label, branch in (("", command.success), ("else ", command.failure)):
             if branch:
                 texts = [_operation_text(each, as_hex) for each in branch]
-                parts.append(label + ", ".join(_abbreviated(texts) if brief else texts))
+                if brief:
+                    is_relevant = (keys is None or names_key(each, keys) for each in branch)
+                    texts = _abbreviated(texts, list(compress(texts, is_relevant)))
+                parts.append(label + ", ".join(texts))
         return f"txn: {'; '.join(parts)}"
     size = f"({_counted(command.size_bytes, 'byte')})" if command.HasField("size_bytes") else ""
     return f"{_operation_text(command, as_hex)} {size}".rstrip()
