@@ -49,7 +49,11 @@ HARNESS = (
 )
 """Helpers that build servers and clients from internals. They come from the candidate."""
 
-LEFT_OUT = {}
+LEFT_OUT = {
+    "unit/cli/data/test_kv.py::test_keys_are_completed": (
+        "inspects the internal request, and expects that completion does not skip over folders"
+    ),
+}
 """Prefixes of tests that depend on internals or on the absence of a new feature, each with the reason."""
 
 CORRECTED = {}
