@@ -202,9 +202,7 @@ class Connection(SendingHalf):
         """Breaks the reference cycles with the owner and the streams, so that they are freed. Discards later output."""
         self.send = lambda data: None
         self.on_more = self.on_capacity = self.on_pong = self.on_strikes = self.serve_http = None
-        for queue in (self.ready, self.waiting, self.packed):
-            if queue:
-                queue.clear()
+        self.ready.clear()
 
     # ---- receiving -----------------------------------------------------------------------------------------
 
