@@ -321,6 +321,15 @@ def test_completion_skips_over_folders_without_a_quorum(start):
     assert len(queried(survivor)) == 2
 
 
+@pytest.mark.slow
+def test_completion_skips_a_frozen_server(start):
+    frozen, other = start(2)
+    other.put(b"k")
+    frozen.tap.silent = True
+    assert completed("get k", PAXOS_RSM_ENDPOINTS=f"{frozen.endpoint},{other.endpoint}") == {"k"}
+    assert frozen.tap.streams
+
+
 def test_a_completion_asks_for_no_password(nobody, monkeypatch):
     monkeypatch.setattr(GlobalOptions, "prepare_endpoints", lambda _: pytest.fail("may ask for a password"))
     context = click.Context(get, obj=GlobalOptions(endpoints=(nobody,), user="ann"))
