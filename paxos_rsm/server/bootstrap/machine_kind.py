@@ -35,7 +35,7 @@ def check_start(directory: DataDirectory, machine: StateMachine) -> None:
         return
     identity = directory.identity
     kind, evidence = identity.machine_kind, ""
-    # A snapshot refuses another kind by itself, and a start that it has refused leaves a misleading record.
+    # With a snapshot, the record may come from a mistaken start that failed to load it.
     if not kind and directory.snapshots.newest() is None and (name := recorded_raw_class(directory)):
         kind, evidence = MachineKind.RAW, f". According to {directory.path}/{NAME}, that is {name}"
     if kind and kind != kind_of(machine):
