@@ -35,7 +35,7 @@ MANY = 16
 LATE_SHARE = 0.5
 """Share of the lease's time after which a response counts as late, because the lease may have expired since."""
 
-RETRY_S = 0.5
+RETRY_S = 0.25
 """Seconds after which a keep-alive that waits for the log is retried in the leader's memory."""
 OVERDUE_S = 2.0
 """Seconds without a reply after which the leader is asked once more. If both replies then arrive together, the second

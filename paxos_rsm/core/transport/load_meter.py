@@ -4,6 +4,10 @@ import math
 
 from paxos_rsm.core.paxos.messages import BULK_BYTES
 
+SLOW_S = 0.25
+"""Seconds in transit above which data is slow."""
+GAP_S_MAX = 0.5
+"""Maximum seconds between the arrivals of frames that count as continuous."""
 SLOW_MEMORY_S = 4.0
 """Seconds for which bulk data, and its slowness, count as recent."""
 
@@ -17,9 +21,7 @@ class LoadMeter:
     for one whose link only trickles, and these peers must not gain time.
     """
 
-    def __init__(self, slow_s: float) -> None:
-        """``slow_s`` is the time in transit above which data is slow: half an election timeout."""
-        self._slow_s = slow_s
+    def __init__(self) -> None:
         self._bulk_at = self._slow_at = -math.inf
         self._sent_bytes = self._received_bytes = 0
         self._message: int | None = None
@@ -39,9 +41,9 @@ class LoadMeter:
             self._bulk_at = now
         if message is None or message != self._message:
             self._message, self._message_since = message, now
-        is_delayed = max(delay_s, now - self._message_since) > self._slow_s
+        is_delayed = max(delay_s, now - self._message_since) > SLOW_S
         if is_delayed and received_bytes > self._received_bytes:
-            keeps_arriving = now - self._delayed_at <= 2 * self._slow_s
+            keeps_arriving = now - self._delayed_at <= GAP_S_MAX
             if keeps_arriving and now - self._bulk_at < SLOW_MEMORY_S:
                 self._slow_at = now
             self._delayed_at = now

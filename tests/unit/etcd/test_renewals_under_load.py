@@ -149,7 +149,16 @@ async def test_a_second_request_answers_a_renewal_whose_first_reply_is_late(clus
     await leader.call("Lease/LeaseGrant TTL: 6 ID: 8")
     await asyncio.sleep(TICKS_S)
     lose(leader, HeartbeatReply, Forward)
-    renewal = asyncio.create_task(renew(follower, 8, timeout_s=3.9))
+    renewal = asyncio.create_task(renew(follower, 8, timeout_s=3.74))
     await asyncio.sleep(3.5)
     lose(leader, Forward)
     assert await renewal == 6
+
+
+async def test_a_lagging_follower_also_answers_through_a_relay(cluster):
+    leader, relay, follower = cluster
+    asyncio.get_running_loop().network.separate([leader.host], [follower.host])
+    lose(follower, CatchUpReply)
+    await until(lambda: follower.node.route and follower.node.route.next_hop == relay.node.me)
+    await leader.call("KV/Put key: 'missed'")
+    assert await renew(follower) == 60

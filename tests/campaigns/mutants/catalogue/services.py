@@ -52,7 +52,7 @@ SERVICES = (
     Mutant(
         name="late-renewal-is-confirmed",
         at="etcd.keep_alives:KeepAlives._on_renewed",
-        old="left_ms >= 0 and waited_s < LATE_SHARE * lease.ttl_s",
+        old="left_ms >= 0 and waited_s < LATE_SHARE * ttl_s",
         new="left_ms >= 0",
         rule="a confirmed lease is alive",
         why="a keep-alive succeeds although the lease may have expired while the leader's reply was delayed",

@@ -23,7 +23,7 @@ NOT_SLOW = {
 
 @pytest.mark.parametrize("case", SLOW | NOT_SLOW)
 def test_bulk_data_is_slow_only_if_it_is_delayed_while_frames_keep_arriving(case):
-    meter = LoadMeter(0.25)
+    meter = LoadMeter()
     for tick in range(TICKS):
         meter.sample(tick * TICK_S, *(SLOW | NOT_SLOW)[case](tick))
     assert meter.is_slow(TICKS * TICK_S + 2.5) == (case in SLOW)
