@@ -30,6 +30,7 @@ class AsyncScan:
         page: int,
         namespace: Namespace,
         discard_late_answers: Callable[[], None] = lambda: None,
+        is_receiving: Callable[[], bool] = lambda: False,
     ) -> None:
         """``request`` covers the whole range, and is updated for each page."""
         if type(page) is not int or page < 1:
@@ -39,6 +40,7 @@ class AsyncScan:
         self._page = page
         self._namespace = namespace
         self._discard_late_answers = discard_late_answers
+        self._is_receiving = is_receiving
         self._has_begun = self._done = False
         self._suspect_keys = 0
         """Number of unread keys of the last page that timed out."""
@@ -80,12 +82,15 @@ class AsyncScan:
         return ()
 
     async def _read_page(self) -> Answer:
-        """Reads the next page. If its size was a guess and it times out, retries once with a single key."""
+        """Reads the next page. If it times out, retries once with a single key.
+
+        The first page is retried only while data is arriving, so that an outage is reported after one timeout.
+        """
         request = self._request
         try:
             return await self._query(range_query(request), request.serializable)
         except (DeadlineExceeded, Unavailable) as timeout:
-            if not self._has_begun or request.limit == 1:
+            if request.limit == 1 or not (self._has_begun or self._is_receiving()):
                 raise
             self._suspect_limit = FIRST_LIMIT if request.limit > FIRST_LIMIT else 1
             self._suspect_keys, request.limit = request.limit, 1

@@ -101,6 +101,18 @@ async def test_large_values_may_follow_small_ones_on_a_slow_link(stage, small, d
         assert [each.key for each in first] + [each.key async for each in scan] == keys
 
 
+async def test_large_values_may_fill_the_first_page_on_a_slow_link(stage):
+    keys = [b"%02d" % n for n in range(FIRST_LIMIT)]
+    for key in keys:
+        stage.put(key, bytes(100_000))
+    asyncio.get_running_loop().network.slow_links[stage.host] = 1e6
+    async with stage.client(timeout_s=1) as kv:
+        with pytest.raises(DeadlineExceeded):
+            await kv.range(prefix="")
+    async with stage.client(timeout_s=1) as kv:
+        assert [each.key async for each in kv.scan()] == keys
+
+
 async def test_a_late_page_is_retried_only_once():
     asked = []
 
@@ -114,7 +126,7 @@ async def test_a_late_page_is_retried_only_once():
 
     scan = AsyncScan(query, pb.RangeRequest(key=b"a", range_end=b"z"), 100, ROOT)
     with pytest.raises(DeadlineExceeded):
-        await scan.next_page()  # the first page is not retried
+        await scan.next_page()  # no data is arriving, so the first page is not retried
     await scan.next_page()
     with pytest.raises(DeadlineExceeded):
         await scan.next_page()
