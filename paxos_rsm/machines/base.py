@@ -16,6 +16,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 
+from paxos_rsm.machines.internal import NO_FORM as NO_FORM
+from paxos_rsm.machines.internal import NO_VERSION as NO_VERSION
 from paxos_rsm.machines.optional import (
     CLOCK,
     VERSION,
@@ -124,6 +126,10 @@ class SimpleVersionedMachine(SimpleMachine):
     def is_armed(self, timer: int) -> bool:
         return False
 
+
+# A machine may pickle these values into its results and dumps. All releases must write, and find, the same names.
+for _value_type in (Caller, OneShot, Position, Timeout, Timer):
+    _value_type.__module__ = __name__
 
 __all__ = [
     "CLOCK",

@@ -1,6 +1,11 @@
 """The base classes of state machines, and the example counter."""
 
+import pickle
+
+import pytest
+
 from examples.counter import Counter
+from paxos_rsm.machines import base
 from paxos_rsm.machines.base import BatchStateMachine, Position, SimpleMachine, StateMachine
 from paxos_rsm.machines.slices import SLICE_BYTES
 
@@ -28,6 +33,17 @@ class Text(SimpleMachine):
 
 def test_positions_are_ordered_by_slot_then_index():
     assert Position(1, 2) < Position(1, 7) < Position(2, 0)
+
+
+@pytest.mark.parametrize(
+    "value", [AT, base.Timer(1, 2, 3), base.OneShot(1, 2, 3), base.Timeout(1, 2), base.Caller("user", 1)]
+)
+def test_a_pickled_value_names_the_module_that_every_release_has(value):
+    assert b"paxos_rsm.machines.base" in pickle.dumps(value)
+
+
+def test_the_constants_that_earlier_interfaces_named_can_be_imported():
+    assert base.NO_VERSION == base.NO_FORM == 0
 
 
 def test_a_simple_machine_has_snapshots_and_a_digest_from_dump_and_load():

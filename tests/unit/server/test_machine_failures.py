@@ -6,8 +6,10 @@ from contextlib import suppress
 
 import pytest
 
+from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.replica.snapshot_keeper import RETRY_MS
 from paxos_rsm.errors import ClientError, MachineFailed
+from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import settle, simulated, staged, until
 from tests.support.tallies import SecondTally, Tally
@@ -48,6 +50,29 @@ async def test_a_failed_embedded_server_stops_by_itself(method, caplog):
         await fail()
     assert refusals == [StatusCode.UNAVAILABLE]
     check_logged(caplog, method)
+
+
+@pytest.mark.parametrize("is_embedded", [False, True])
+async def test_an_exception_in_encode_result_names_the_machine(is_embedded, caplog):
+    machine = Tally()
+    machine.apply_batch, machine.encode_result = lambda commands, at: [1] * len(commands), broken
+
+    async def fail():
+        async with staged(machine) as stage, stage.client() as client:
+            with pytest.raises(ClientError):
+                await (stage.server if is_embedded else client).submit(b"1")
+
+    with pytest.raises(MachineFailed, match="encode_result"):
+        await fail()
+    check_logged(caplog, "encode_result")
+
+
+def test_an_exception_in_load_says_how_to_start_with_other_code():
+    machine = Tally()
+    machine.load = broken
+    sessions = SessionMachine(machine, decode_frame)
+    with pytest.raises(MachineFailed, match=r"Tally\.load.*`machine`"):
+        sessions.restore(sessions.snapshot())
 
 
 async def test_an_exception_in_a_query_fails_only_that_call(caplog):
