@@ -33,12 +33,12 @@ class EmbeddedQuery(PendingQuery):
         queries, request = self._queries, self._request
         try:
             result = queries.execute(queries.replica.state.query, request, None)
+            has_old_time = queries.waiting.time.was_old()
         except Exception as error:
             # A query that may wait does so while a snapshot replaces the state.
             if not (isinstance(error, Unavailable) and self._postpone(request, is_empty=True)):
                 self._fail(error)
             return
-        has_old_time = queries.waiting.time.was_old()
         if self.answer.done():
             return
         if not self._postpone(request, is_empty=not result, has_old_time=has_old_time):

@@ -89,6 +89,15 @@ async def test_an_exception_in_a_query_fails_only_that_call(caplog):
         assert await client.submit(b"1") == b"1"
 
 
+async def test_an_exception_in_has_read_time_fails_only_that_query():
+    machine = SecondTally()
+    machine.time_ms, machine.has_read_time = 0, broken
+    async with staged(machine) as stage:
+        with pytest.raises(ClientError, match="KeyError"):
+            await stage.server.query(b"")
+        assert await stage.server.submit(b"1")
+
+
 @pytest.mark.parametrize("slots_ahead", [0, 1])
 async def test_an_exception_in_a_digest_fails_only_that_call(slots_ahead, caplog):
     async with staged(Tally()) as stage:
