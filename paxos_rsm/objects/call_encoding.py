@@ -37,6 +37,7 @@ class CurrentMethod(Method):
     """A method with the current encoding. It passes calls without MARK on to its :attr:`old` copy."""
 
     def __init__(self, owner: type, name: str, marked: Marked, reader: TypeReader | None = None) -> None:
+        """Also finds the method's decorators, and whether its arguments can be nested deeply enough to need a check."""
         super().__init__(owner, name, marked, reader)
         self._wrappers = list(_wrappers_of(self.decorated or self.function))
         self._limits_arguments = self.is_command and any(
@@ -53,6 +54,11 @@ class CurrentMethod(Method):
     # ---- for the caller ------------------------------------------------------------------------------------
 
     def call(self, arguments: Sequence[Any], named: dict[str, Any], for_timer: bool = False) -> bytes:
+        """Encodes a call. Raises InvalidArgument if an argument has the wrong type or violates a constraint.
+
+        Positional scalars of exactly the declared classes need no conversion. Constraints are checked by decoding the
+        call as a server would. After a RecursionError, the encoding is repeated on the large stack.
+        """
         binding = self.binding
         try:
             if named or [*map(type, arguments)] != binding.as_is:
@@ -71,6 +77,10 @@ class CurrentMethod(Method):
         return LARGE_STACK.run(self.call, arguments, named, for_timer)
 
     def downgraded(self, request: bytes) -> tuple[Method, bytes]:
+        """Encodes a request again for servers of an earlier release, keeping everything before its arguments.
+
+        Returns the method that decodes their answer, and the new request.
+        """
         start = request.index(MARK)
         call = self.old.call(*retry_on_overflow(self.arguments_in, request[start:]))
         return self.old, request[:start] + call.removeprefix(self._start)
@@ -82,6 +92,7 @@ class CurrentMethod(Method):
     # ---- for the servers -----------------------------------------------------------------------------------
 
     def arguments_in(self, data: bytes, *, to_run: bool = False) -> CallArguments:
+        """Decodes the arguments of a call in either encoding. ``to_run`` also applies constraints and defaults."""
         if not data.startswith(MARK):
             return self.old.arguments_in(data, to_run=to_run)
         contents, keywords, _ = DECODE_CALL(data[1:])

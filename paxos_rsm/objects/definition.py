@@ -40,6 +40,7 @@ class Definition:
     """
 
     def __init__(self, cls: Any) -> None:
+        """Reads the attributes, methods, events and packing of a class. Raises TypeError for an invalid declaration."""
         self.cls = cls
         self.name = cls.__name__
         self.objections: list[str] = []
@@ -94,9 +95,11 @@ class Definition:
         self._check_pitfalls()
 
     def shape_for(self, attribute: str, node: TypeNode) -> Shape:
+        """Returns the shape that stores ``attribute`` with the type ``node``. Raises TypeError if it is unsupported."""
         return shape_of(node, f"{self.name}.{attribute}", getattr(self.cls, attribute, None))
 
     def _use_shapes(self, shapes: dict[str, Shape]) -> None:
+        """Sets the shapes. If an attribute is itself a mutable record, makes the class decode it when it is read."""
         self.shapes = shapes
         """How the state is stored, by attribute."""
         self.has_records = any(shape.has_records for shape in shapes.values())

@@ -141,9 +141,11 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         return self._end(self.id)
 
     def _end(self, lease: int) -> "asyncio.Future[bytes] | None":
+        """Queues END without waiting for it. Returns its pending answer, or None if the client is closed."""
         return self._clean_up.undo(partial(self._send_end, lease))
 
     def _send_end(self, lease: int, timeout_s: float) -> Awaitable[bytes]:
+        """Sends END. Raises Unavailable if the cluster was replaced, because the ID may now have another holder."""
         if self._why_void:
             raise Unavailable(self._why_void)
         self._ending = self._send(END, lease, timeout_s)
@@ -167,6 +169,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
             self._end(granted.result().id)
 
     def _closed(self) -> None:
+        """Marks the lease as lost and ended when its client is closed."""
         self._lose("the client was closed", logging.INFO)
         self._over = True
 
@@ -179,4 +182,5 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         return asyncio.ensure_future(self._send(RENEW, self.id, timeout_s))
 
     def _granted_s(self, answer: bytes) -> float:
+        """Returns the seconds that the answer to a renewal grants, or 0 if the lease no longer exists."""
         return self.ttl_s if self._existed(answer) else 0

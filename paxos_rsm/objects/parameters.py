@@ -31,6 +31,7 @@ class MethodParameters:
     def __init__(
         self, declared: Sequence[Parameter], read: Callable[[Any], TypeNode], title: str, is_command: bool
     ) -> None:
+        """``read`` returns the type node for an annotation, and ``title`` names the method in warnings."""
         self._declared = declared
         self.nodes = {each.name: read(each.annotation) for each in declared}
         """Their types. That of ``*args`` is a tuple, and that of ``**kwargs`` a dict."""

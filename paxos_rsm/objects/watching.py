@@ -27,6 +27,11 @@ class EventQuery(CurrentMethod):
     """The query for events, which calls :meth:`Events.after`."""
 
     def __init__(self, owner: type, name: str, event: Any, reader: TypeReader) -> None:
+        """Builds the query for the attribute ``name`` of the class ``owner``, whose events have the type ``event``.
+
+        The class has no such method, so this creates a function with the annotations that a query needs.
+        """
+
         def read(self: Any, after: int | None) -> Any:
             events: Events[Any] = getattr(self, name)
             if after is not None and after > events.position and vars(self)["_journal"].deletes is not None:

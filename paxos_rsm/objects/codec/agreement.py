@@ -75,6 +75,7 @@ class Agreement:
 
 
 def _without_caches(node: TypeNode) -> TypeNode:
+    """Returns a shallow copy of a node without its cached properties, which narrowing would make stale."""
     result = copy(node)
     for name in vars(node):
         if isinstance(getattr(type(node), name, None), cached_property):

@@ -85,6 +85,7 @@ def unaliased(annotation: Any) -> Any:
 
 
 def field_hints(cls: Any) -> dict[str, Any]:
+    """Returns the type hints of a class by name, including attrs fields that have no annotation."""
     hints = {field.name: field.type or Any for field in getattr(cls, "__attrs_attrs__", ())}
     return hints | _hints(cls, cls.__qualname__, _type_variables(cls) or None)
 
@@ -167,6 +168,10 @@ def hints_as_far_as_known(cls: type) -> dict[str, Any]:
 
 
 def _hints(declared: Any, title: str, names: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Evaluates the annotations of a class or function, with the additional local ``names``.
+
+    An undefined name raises TypeError, whose message begins with ``title``.
+    """
     try:
         return typing.get_type_hints(declared, localns=names, include_extras=True)
     except NameError as error:

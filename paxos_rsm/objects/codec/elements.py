@@ -74,6 +74,10 @@ class ElementsNode(TypeNode):
         self.can_change = cls not in (tuple, frozenset)
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps the elements as a list, inside a map if the declared type does not imply the class or ``maxlen``.
+
+        A set is sorted, so that equal sets have equal bytes.
+        """
         if (cls := value.__class__) not in self.classes:
             if not _has_elements(value):
                 raise self.unexpected(value)
@@ -90,6 +94,7 @@ class ElementsNode(TypeNode):
         return items if is_implied else {"class": cls.__name__, "maxlen": maxlen, "items": items}
 
     def load(self, content: Any) -> Any:
+        """Builds a collection from a list, from a map that adds its class and ``maxlen``, or from tagged content."""
         if type(content) is list:
             return new_collection(self.classes[0], _load_all(self.parts["item"], content))
         match content:
@@ -108,6 +113,7 @@ class ElementsNode(TypeNode):
         return ((f"[{at}]", self.parts["item"], each) for at, each in enumerate(value))
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a JSON array. A dump records the class and ``maxlen`` separately, unless they are implied."""
         item, maxlen = self.parts["item"], getattr(value, "maxlen", None)
         if value.__class__ in self.classes[1:]:
             place.hide(kind=value.__class__.__name__)
@@ -120,6 +126,10 @@ class ElementsNode(TypeNode):
         return [item.to_json(each, place.at(f"[{at}]")) for at, each in enumerate(value)]
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Builds a collection from a JSON array, with the class and ``maxlen`` that a dump records or implies.
+
+        A set for the state is returned as the keys of a dict, because a built-in set would lose the order.
+        """
         is_tracked = place.is_tracked and not self.is_whole and self.cls in (list, deque, set)
         items = [
             self.parts["item"].from_json(each, place.at(f"[{at}]", is_tracked=is_tracked))
@@ -141,6 +151,7 @@ class TupleNode(TypeNode):
         self.parts = {f"[{at}]": each for at, each in enumerate(items)}
 
     def parts_of(self, value: Any) -> Iterator[tuple[str, TypeNode, Any]]:
+        """Returns ``(path step, node, element)`` for each position. Raises WrongValue if the length is wrong."""
         if len(value) != len(self.parts):
             raise WrongValue(f"expected {len(self.parts)} elements, got {len(value)}")
         return zip(self.parts, self.parts.values(), value)  # noqa: B905  # the keyword is slow
@@ -177,6 +188,10 @@ class DictNode(TypeNode):
         self.classes = (DICT_CLASSES.get(self.name, dict),)
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a mapping as its entries, with its class and default unless a plain dict is implied.
+
+        A call may pass a dataclass in place of a dict. A plain dict whose entries need no conversion is only copied.
+        """
         if value.__class__ is not dict and not isinstance(value, Mapping):
             if not (writing.is_call and is_dataclass(value)):
                 raise self.unexpected(value)
@@ -224,6 +239,11 @@ class DictNode(TypeNode):
         raise WrongValue("a defaultdict in the state needs a constant default of the declared type")
 
     def load(self, content: Any) -> Any:
+        """Builds a dict of the class that the content names, or else of the declared class.
+
+        A defaultdict gets a factory that recreates its dumped default: a class such as ``list`` if that default is
+        empty, and otherwise a function that returns a new copy.
+        """
         match content:
             case ["defaultdict", [default], entries]:
                 first = self.parts["value"].load(default)
@@ -239,6 +259,7 @@ class DictNode(TypeNode):
         return _as_class(self.classes[0], self._load_entries(content))
 
     def _load_entries(self, entries: Any) -> dict[Any, Any]:
+        """Builds a plain dict from a map or an array of pairs. Raises WrongValue for other content."""
         key, item = self.parts.values()
         if type(entries) is dict:
             if are_all(entries, key.loads_as_is) and are_all(entries.values(), item.loads_as_is):
@@ -249,10 +270,16 @@ class DictNode(TypeNode):
         return {key.load(at): item.load(each) for at, each in entries}
 
     def parts_of(self, value: Any) -> Iterator[tuple[str, TypeNode, Any]]:
+        """Yields ``(path step, node, child)`` for each key and each value. The step never shows the key."""
         for pair in value.items():
             yield from zip([ANY_ELEMENT] * 2, self.parts.values(), pair, strict=True)
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a JSON object, with each key as text.
+
+        A dump separately records what JSON cannot show: the dict's class unless it is implied, its default, and whether
+        keys of type ``Any`` include other values than strings.
+        """
         key, item = self.parts.values()
         kind, default = _kind_of(value), None
         is_implied = kind == self.classes[0].__name__ != "defaultdict" and _kind_of(place.like) in (

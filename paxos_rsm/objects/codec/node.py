@@ -181,6 +181,7 @@ class TypeNode(ABC):
         return self.load(content[tag])
 
     def unexpected(self, value: Any) -> WrongValue:
+        """Returns the error for a value of the wrong type. It names the value's class, and contains no user data."""
         return WrongValue(
             f"Expected `{self.name}`, got `{'None' if value is None else value.__class__.__name__}`"
         )
@@ -254,6 +255,7 @@ class TypeNode(ABC):
     # ---- constraints ---------------------------------------------------------------------------------------
 
     def has_constraints(self) -> bool:
+        """Whether this node itself, apart from its parts, has anything for :meth:`check` to enforce."""
         return bool(self.limits)
 
     @cached_property

@@ -160,6 +160,11 @@ class RecordNode(TypeNode):
     # ---- dumping -------------------------------------------------------------------------------------------
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a record as a map of the fields that all servers have. In a call, the map also names the class.
+
+        Raises WrongValue if a field is invalid or missing, an attribute would be lost, or a mutable record is stored
+        twice. Raises NotAgreed if some servers' class could not represent the record.
+        """
         if type(value) is not self.cls:
             value = self._convert(value, writing)
         if self._is_settable and (seen := writing.seen) is not None:
@@ -435,6 +440,11 @@ class RecordNode(TypeNode):
         return {name: "" for name in self.parts if self._why_required(name)}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Restricts this node to the fields of the logged type ``form``, so that all servers can read its records.
+
+        New fields are withheld, and removed ones are reported to ``agreement``. Raises OtherType if a new field has no
+        usable default, or if a field's type is incompatible.
+        """
         self._withheld = [name for name in self.parts if name not in form.parts]
         self._required = form.details.keys() - self.details().keys()
         if problem := "; ".join(filter(None, map(self._why_required, self._withheld))):
@@ -457,6 +467,7 @@ class RecordNode(TypeNode):
             check_constraints(value)
 
     def parts_of(self, value: Any) -> Iterator[tuple[str, TypeNode, Any]]:
+        """Yields ``(".name", node, value)`` for each field that has a value."""
         for name, node in self.parts.items():
             if (field := getattr(value, name, UNSET)) is not UNSET:
                 yield f".{name}", node, field
@@ -494,15 +505,21 @@ class RecordNode(TypeNode):
         return likes
 
     def _place_of(self, name: str, place: JsonPlace) -> JsonPlace:
+        """Returns the JSON place of a field. In a dump, its default implies a ``maxlen`` or a dict's class."""
         return place.at(f".{name}", self._likes.get(name) if place.dump else None)
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a JSON object of the fields, with a struct's tag and renamed keys. ``step[1:]`` is a field's name."""
         return self._tag | {
             self._json_keys.get(step[1:], step[1:]): node.to_json(field, self._place_of(step[1:], place))
             for step, node, field in self.parts_of(value)
         }
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Builds a record from JSON. Raises WrongJson for an unknown, missing or invalid field.
+
+        A user's input goes through the constructor. A record from a dump was constructed before, so it does not.
+        """
         values = {}
         for name, each in self._by_name(content).items():
             if name not in self.parts:
@@ -539,12 +556,14 @@ class ModelNode(RecordNode):
             self.classes += (origin,)  # `Page(...)` equals `Page[int](...)`
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps the fields, and lists the unset ones so that loading can restore ``model_fields_set``."""
         value = value if type(value) is self.cls else self._convert(value, writing)
         content, given = super().dump(value, writing), value.model_fields_set
         content[UNSET_FIELDS] = [name for name, _, _ in self._dumpers if name not in given]
         return content
 
     def _convert(self, value: Any, writing: Writing) -> Any:
+        """Returns a model to dump in place of ``value``. Accepts the same generic model with any type arguments."""
         origin = getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
         return value if origin in self.classes else super()._convert(value, writing)
 
@@ -552,16 +571,19 @@ class ModelNode(RecordNode):
         return self.cls.model_validate(fields)
 
     def load(self, content: Any) -> Any:
+        """Restores a dumped model without validation. A plain dict, which lacks UNSET_FIELDS, is validated."""
         is_dict = type(content) is dict and UNSET_FIELDS not in content and not tag_of(content)
         return (
             self._convert(content, TRUSTED) if is_dict else super().load(content)
         )  # its sender has no model
 
     def constructed(self, values: dict[str, Any]) -> Any:
+        """Creates a model from its fields by name, with validation. A RootModel takes only its ``root`` value."""
         fields = values.get("root", values) if self.cls.__pydantic_root_model__ else values
         return self.cls.model_validate(fields, by_name=True, by_alias=False)
 
     def _others(self, value: Any) -> dict[str, Any]:
+        """Returns the attributes that encoding omits, including pydantic's private and extra ones."""
         return {
             **super()._others(value),
             **(value.__pydantic_private__ or {}),
@@ -569,12 +591,14 @@ class ModelNode(RecordNode):
         }
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a JSON object. A dump also lists the unset fields, unless they are those that equal their default."""
         unset = [name for name in self.parts if name not in value.model_fields_set]
         if unset != self._unset_in(vars(value), JsonPlace()):
             place.hide(unset=unset)
         return super().to_json(value, place)
 
     def _unset_in(self, values: dict[str, Any], place: JsonPlace) -> Collection[str]:
+        """Returns the fields to mark as unset: those that the dump lists, or else those that equal their default."""
         if (hidden := place.hidden()) and hidden.unset is not None:
             return hidden.unset
         return [name for name, each in self.cls.model_fields.items() if values.get(name) == each.default]
@@ -586,10 +610,12 @@ class NamedTupleNode(RecordNode):
     kind = "named tuple"
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps the fields by name for a call, whose receiver may have another class, and by position for the state."""
         content = super().dump(value, writing)
         return content if writing.is_call else [content[name] for name in self.parts]
 
     def load(self, content: Any) -> Any:
+        """Builds the tuple from the state's array or a call's map, without calling its constructor."""
         if type(content) is list and len(content) == len(self.parts):
             return tuple.__new__(
                 self.cls, [node.load(content[at]) for at, node in enumerate(self.parts.values())]
@@ -597,6 +623,7 @@ class NamedTupleNode(RecordNode):
         return super().load(content)
 
     def details(self) -> dict[str, str]:
+        """Returns the position of each field. The log records them, so that reordered fields are detected."""
         return {name: str(at) for at, name in enumerate(self.parts)}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
@@ -616,6 +643,10 @@ class TypedDictNode(RecordNode):
         self.required_keys = set(cls.__required_keys__)
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps the keys that are present. An undeclared key is dropped from a call, and refused in the state.
+
+        Raises NotAgreed if the value has a key that some servers lack, or lacks one that they require.
+        """
         if not isinstance(value, Mapping):
             raise self.unexpected(value)
         writing.claim(value)
@@ -641,17 +672,21 @@ class TypedDictNode(RecordNode):
         return {key: self.parts[key].load(each) for key, each in content.items() if key in self.parts}
 
     def restored(self, values: dict[str, Any], _unset: Collection[str] = (), _derives: bool = False) -> Any:
+        """Returns the fields from a dump unchanged, because a TypedDict has no defaults and no hook."""
         return values
 
     def constructed(self, values: dict[str, Any]) -> Any:
+        """Returns the fields from a user's input. Raises WrongValue if a required key is missing."""
         self.check(values)
         return values
 
     def _why_required(self, name: str) -> str:
+        """Returns why this key cannot be added to a type with stored values. Empty if the key is optional."""
         problem = f"stored values may lack {self.field_title(name)}; declare it as NotRequired"
         return problem if name in self.required_keys else ""
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Restricts this node to the logged type. Raises OtherType if it requires a key that stored values may lack."""
         if new := self.required_keys - form.details.keys():
             raise OtherType(self._why_required(min(new)))
         super().narrow(form, agreement)

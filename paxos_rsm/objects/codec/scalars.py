@@ -56,6 +56,7 @@ class ScalarNode(TypeNode):
         return value if type(value) is self.cls else self._convert(value)
 
     def load(self, content: Any) -> Any:
+        """Returns the content as the declared class. A map can only be a value that a union has tagged."""
         if type(content) is self.cls:
             return content
         return self._load_tagged(content) if type(content) is dict else self._convert(content)
@@ -75,6 +76,7 @@ class ScalarNode(TypeNode):
         return msgspec.to_builtins(value)
 
     def _from_json(self, content: Any, _place: JsonPlace) -> Any:
+        """Converts JSON to the declared class. Fractions arrive as Decimals, and NaN and the infinities as strings."""
         if self.cls is float and content in NOT_FINITE:
             return float(content)
         value = msgspec.convert(content if self.cls is Decimal else with_floats(content), self.cls)
@@ -114,6 +116,10 @@ class MomentNode(ScalarNode):
         self.dumps_as_is, self.scalars = None, frozenset([str, cls])
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Returns ISO 8601 text with a suffix for the zone's name and the fold.
+
+        A naive or UTC value without a fold is returned unchanged, because msgspec encodes it without a loss.
+        """
         value = value if type(value) is self.cls else self._convert(value)
         value = _with_known_zone(value)
         if value.tzinfo in (None, UTC) and not value.fold:
@@ -127,6 +133,7 @@ class MomentNode(ScalarNode):
         return shown.isoformat() + _suffix_of(value)
 
     def load(self, content: Any) -> Any:
+        """Parses ISO 8601 text with its optional zone and fold. Raises MissingZone if this host lacks the zone."""
         if type(content) is not str:
             return super().load(content)
         text, _, zone = content.removesuffix(FOLD).removesuffix("]").partition("[")
@@ -189,6 +196,10 @@ class WrapperNode(TypeNode):
         self.scalars, self.can_change = self._inner.scalars, cls.__hash__ is None
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Returns the scalar inside a value. A bare scalar is first validated by the class's constructor.
+
+        Raises WrongValue if loading would not restore the value's class or its attributes.
+        """
         if type(value) is self._inner.cls:
             value = self._made(self.cls, value)
         if not isinstance(value, self.cls):
@@ -203,6 +214,7 @@ class WrapperNode(TypeNode):
         return content
 
     def load(self, content: Any) -> Any:
+        """Wraps a decoded scalar in the declared class. Any other content must have the tag of a union."""
         return (
             self._made(self._wrap, content)
             if type(content) is self._inner.cls
@@ -210,6 +222,7 @@ class WrapperNode(TypeNode):
         )
 
     def _made(self, make: Callable[[Any], Any], scalar: Any) -> Any:
+        """Returns ``make(scalar)``. If that refuses the scalar, raises a WrongValue that contains no user data."""
         try:
             return make(scalar)
         except (TypeError, ValueError):
@@ -219,6 +232,10 @@ class WrapperNode(TypeNode):
         return self._inner.to_json(self._unwrap(value), place)
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Builds a value from the JSON of its scalar.
+
+        A user's input goes through the constructor. A value from a dump was constructed before, so it is only wrapped.
+        """
         return (self._wrap if place.dump else self.cls)(self._inner.from_json(content, place))
 
 
@@ -238,6 +255,7 @@ class EnumNode(TypeNode):
         self.scalars = frozenset([str, int])  # whatever members a later version adds
 
     def _member(self, value: Any) -> Any:
+        """Returns the member for a raw value, or for the value of another enum's member. Raises WrongValue."""
         try:
             return self.cls(value.value if isinstance(value, Enum) else value)
         except (TypeError, ValueError):
@@ -250,6 +268,11 @@ class EnumNode(TypeNode):
         return str(getattr(self.cls.__members__.get(name), "name", name))
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a member or its raw value. A raw value that must stay raw is marked by a one-element list.
+
+        With ``writing.keeps_meaning``, a member of another enum must match in name as well as in value. Raises
+        NotAgreed if some servers lack the member.
+        """
         member = value if type(value) is self.cls else self._member(value)
         is_foreign = member is not value and writing.keeps_meaning and isinstance(value, Enum)
         if is_foreign and value.name != member.name != self.own_name(value.name):
@@ -262,6 +285,7 @@ class EnumNode(TypeNode):
         return [_content_of(member)] if self._keeps_values and member is not value else _content_of(member)
 
     def load(self, content: Any) -> Any:
+        """Returns the member for a value or a name. A one-element list marks a raw value, for ``keeps_values``."""
         match content:
             case str() | int():
                 return self._member(content)
@@ -272,11 +296,16 @@ class EnumNode(TypeNode):
         return self._load_tagged(content)
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns the member's value if the enum has only strings or only integers, and otherwise its name.
+
+        Where raw values are kept too, a dump records that this one is a member.
+        """
         if self._keeps_values and type(value) is self.cls:
             place.hide(kind=self.name)
         return self.cls(value).name if self._is_named_in_json else self.cls(value).value
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Reads a member's name or value. With ``keeps_values``, returns the raw value unless a dump marks a member."""
         if self._is_named_in_json and content not in self.cls.__members__:
             raise ValueError(f"Invalid name of a `{self.name}`")
         member = self.cls[content] if self._is_named_in_json else msgspec.convert(content, self.cls)
@@ -286,9 +315,14 @@ class EnumNode(TypeNode):
         return str(self.cls.__qualname__)
 
     def details(self) -> dict[str, str]:
+        """Returns each member's content as text, by name. The log records them, so that changes are detected."""
         return {name: ascii(_content_of(each)) for name, each in self.cls.__members__.items()}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Restricts this node to the members of the logged enum, and reports removed ones to ``agreement``.
+
+        Raises OtherType if the content of a member has changed.
+        """
         own = self.details()
         for name, content in form.details.items():
             if name not in own:
@@ -315,11 +349,13 @@ class LiteralNode(TypeNode):
         self._agreed: Collection[str] | None = None
 
     def _allowed(self, value: Any) -> Any:
+        """Returns ``value`` if the Literal lists it. Raises WrongValue otherwise."""
         if self.values is not None and self.cls(value) not in self.values:
             raise WrongValue(f"Invalid enum value {value!r:.100}", f"Expected `{self.text()}`")
         return value
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a value with its class's node. Raises WrongValue if it is not listed, or NotAgreed if it is new."""
         content = self.parts[""].dump(value, writing)
         value = self.load(content)
         if self._agreed is not None and _label_of(self.cls(value)) not in self._agreed:
@@ -339,9 +375,11 @@ class LiteralNode(TypeNode):
         return f"Literal[{', '.join(self.details())}]"
 
     def details(self) -> dict[str, str]:
+        """Returns the allowed values for the log, as the sorted text keys of a dict."""
         return dict.fromkeys(sorted(map(_label_of, self.values or ())), "")
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Restricts this node to the values of the logged Literal. Raises OtherType if the class has dropped one."""
         base = self.parts[""]
         self._agreed = [*map(base.own_name, form.details)] if isinstance(base, EnumNode) else form.details
         if self.values is not None and self._agreed - self.details().keys():

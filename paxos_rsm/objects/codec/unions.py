@@ -42,6 +42,12 @@ class UnionNode(TypeNode):
     kind = "union"
 
     def __init__(self, declared: Iterable[TypeNode] = ()) -> None:
+        """``declared`` has the members as they are annotated, which may include other unions.
+
+        The other attributes matter while a deployment widens a type. If the log has ``int`` and this class declares
+        ``int | str``, narrowing puts ``str`` in ``withheld``. It also clears ``is_logged``, because the logged type is
+        not a union.
+        """
         super().__init__(object)
         self.declared = list(declared)
         self.withheld: list[TypeNode] = []
@@ -50,6 +56,7 @@ class UnionNode(TypeNode):
         """False if the log has only one of its members in its place."""
 
     def flattened(self) -> Iterator[TypeNode]:
+        """Yields the declared members, replacing each nested union by its members. ``Any`` stays one member."""
         for each in self.declared:
             yield from each.flattened() if type(each) is UnionNode else [each]
 
@@ -140,6 +147,7 @@ class UnionNode(TypeNode):
         return len(names) > 1 and member.name in names and member.name != name.partition("[")[0]
 
     def _member_for(self, value: Any) -> TypeNode:
+        """Returns the member that encodes ``value``. It dumps the value only if its class does not decide."""
         candidates = self._candidates(value)
         return candidates[0] if len(candidates) == 1 else self._chosen(value, TRUSTED)[0]
 
@@ -150,6 +158,7 @@ class UnionNode(TypeNode):
                 raise NotAgreed(f"not all servers allow {member.text()} besides {self.text()} yet")
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a value with the member that fits it. Adds that member's tag unless the content identifies it."""
         if value is None and NoneType in self._untagged:
             return None
         if self.withheld:
@@ -162,6 +171,10 @@ class UnionNode(TypeNode):
         return {self._tags[member]: content}
 
     def load(self, content: Any) -> Any:
+        """Loads content with the member that its tag, or else its class, identifies.
+
+        If the sender declares another type, neither may identify one. It then tries the plausible members.
+        """
         if (tag := tag_of(content)) is None:
             member = self._untagged.get(type(content)) or self._sole
             return self._load_any(content, self.parts.values()) if member is None else member.load(content)
@@ -203,11 +216,13 @@ class UnionNode(TypeNode):
         return " | ".join(texts).replace("NoneType", "None")
 
     def problem(self) -> str:
+        """Returns a message if two different classes in the union would get the same tag, or else an empty string."""
         classes = {each.text(): each.cls for each in self._members}
         is_complete = all(classes[each.text()] is each.cls for each in self._members)
         return "" if is_complete else "two types of a union have the same name; rename one"
 
     def parts_of(self, value: Any) -> list[tuple[str, TypeNode, Any]]:
+        """Returns the value itself as the only child, with its member, so that the member's constraints are checked."""
         return [("", self._member_for(value), value)]
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
@@ -234,6 +249,7 @@ class UnionNode(TypeNode):
         self.can_change |= any(each.is_mutable for each in self.withheld)
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns the member's JSON, or ``[name of the member, JSON]`` if reading it back would be ambiguous."""
         member = self._member_for(value)
         content = member.to_json(value, place)
         if content is None or (self._sole and not self._named_in(content)):
@@ -275,6 +291,7 @@ class UnionNode(TypeNode):
         return readings, errors
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Reads JSON as the only member that fits. Raises ValueError if none fits, or if several do."""
         readings, errors = self._readings(content, place)
         if not readings:
             raise WrongJson("; or ".join(dict.fromkeys(errors)))
@@ -330,9 +347,11 @@ class AnyNode(UnionNode):
 
     @cached_property
     def _untagged(self) -> dict[type, TypeNode]:
+        """The members that need no tag, by class: MessagePack's native scalars, lists and dicts."""
         return {cls: self._by_class[cls][0] for cls in (*NATIVE, list, dict)}
 
     def _candidates(self, value: Any) -> list[TypeNode]:
+        """Returns the members for the value's class. Any mapping counts as a dict. Raises WrongValue if none fits."""
         if candidates := super()._candidates(value):
             return candidates
         if isinstance(value, Mapping):
@@ -342,6 +361,10 @@ class AnyNode(UnionNode):
         )
 
     def dump(self, value: Any, writing: Writing) -> Any:
+        """Dumps a value of a supported type exactly. In a call, other values become plain data tagged as UNTYPED.
+
+        Such a value that must stay hashable is sent as the key of a map, where msgspec decodes arrays as tuples.
+        """
         if not writing.is_call or type(value) in NATIVE:
             return super().dump(value, writing)
         try:
@@ -355,6 +378,7 @@ class AnyNode(UnionNode):
             raise
 
     def load(self, content: Any) -> Any:
+        """Loads a member's content. Untyped data is returned as it is, and an untyped key is taken out of its map."""
         if (tag := tag_of(content)) in (UNTYPED, UNTYPED_KEY):
             return content[tag] if tag == UNTYPED else next(iter(content[tag]), None)
         return super().load(content)
@@ -363,12 +387,14 @@ class AnyNode(UnionNode):
         return self.name
 
     def problem(self) -> str:
+        """Returns an empty string, because the members of ``Any`` are fixed and their names never clash."""
         return ""
 
     def narrow(self, _form: NodeForm, _agreement: Narrowing) -> None:
         """Does nothing, because ``Any`` has the same members on all servers."""
 
     def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a value as JSON. A dump separately records its type if JSON lacks it, as for a set or NaN."""
         member = self._member_for(value)
         if member.cls not in (NoneType, bool, int, str, list, dict) and not (
             member.cls is float and math.isfinite(value)
@@ -377,6 +403,10 @@ class AnyNode(UnionNode):
         return member.to_json(value, place)
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Reads JSON as its natural Python type, or as the type that a dump records for this place.
+
+        A dict restores its recorded class itself. JSON that is declared as ``Unread`` is returned unchanged.
+        """
         if self._is_unread:
             return content
         member = self._untagged[float if type(content) is Decimal else type(content)]

@@ -84,6 +84,10 @@ class ClassForm:
     """The form of a class as this process has it, which it compares with the forms in the log."""
 
     def __init__(self, definition: Definition) -> None:
+        """Builds ``content``, the form that this server proposes. It leaves out retired attributes.
+
+        The fields that only earlier releases use stay empty, apart from a marker that makes those releases stop.
+        """
         self._definition = definition
         self._attributes = {
             name: f"Events[{text}] {getattr(definition.cls, name).keep}"

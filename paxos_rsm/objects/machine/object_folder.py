@@ -42,6 +42,7 @@ class ObjectFolder(ObjectMachine):
     _snapshots_class = FolderSnapshots
 
     def __init__(self, replicated: Replicated) -> None:
+        """``replicated`` becomes the template. Raises ConfigError if its constructor has set a timer."""
         super().__init__(replicated)
         self._folder_calls = _FolderCalls(definition_of(Folder), Caches(Folder()), getcontext(), {})
         if vars(replicated)[TIMERS]:
@@ -52,7 +53,10 @@ class ObjectFolder(ObjectMachine):
     # ---- calls ---------------------------------------------------------------------------------------------
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
-        """Executes commands. An object exists from its first change on."""
+        """Executes each command on the object that it names, or on the Folder if the name is empty.
+
+        Returns their answers. An object exists from its first change on. Private commands are refused.
+        """
         answers = []
         for index, command in enumerate(commands, at.index):
             name, _, call = command.partition(b"\0")
@@ -71,6 +75,7 @@ class ObjectFolder(ObjectMachine):
         return self.stored.calls.execute(self.object, [call], [position])
 
     def _name_of(self, call: bytes | Timeout) -> str:
+        """Returns the name of the object that a call addresses, or that has set the timer."""
         return self._split_name(call)[0] if isinstance(call, bytes) else str(self.stored.timers[call.timer])
 
     def _split_name(self, call: bytes) -> tuple[str, bytes]:
@@ -159,7 +164,10 @@ class ObjectFolder(ObjectMachine):
         return Effect(answer, patches, journal.armed.copy(), name, deletes, timer_count)
 
     def _patch(self, effect: Effect) -> None:
-        """Applies an effect to the object that it names."""
+        """Applies an effect to the object that it names, which may create or delete that object.
+
+        An effect without a name, such as that of loading a whole folder, can only raise the count of timers.
+        """
         apply = super()._patch
 
         def patch_object() -> None:
@@ -187,7 +195,11 @@ class ObjectFolder(ObjectMachine):
         return None if entry is None else state_to_json(self.stored.rules, entry.object)
 
     def _load(self, name: str, document: Any) -> Effect:
-        """Replaces an object by a dump, and returns the effect. An empty name loads the whole folder."""
+        """Replaces the object ``name`` by the dump ``document``, creating it if necessary. Returns the effect.
+
+        The journal notes the changes as it does for a command. The effect is marked with ``replaces``, so that applying
+        it also ends a quarantine. An empty name loads the whole folder.
+        """
         if not name:
             return self._load_all(document_as(FolderDump, document))
         self.stored.journal.begin_notes()
@@ -208,6 +220,7 @@ class ObjectFolder(ObjectMachine):
         return Effect(RETURNED, [], list(self.stored.timers), timers_made=timers_made, steps=steps)
 
     def _set_timer_count(self, timers_made: int) -> None:
+        """Sets the folder's counter for timer IDs, which the template holds, so that the journal can undo it."""
         template = vars(self.object)
         self.stored.journal.record(template.__setitem__, TIMERS_MADE, template[TIMERS_MADE])
         template[TIMERS_MADE] = timers_made
@@ -241,6 +254,7 @@ class ObjectFolder(ObjectMachine):
         return self._run_on(self.stored.timers[timer], fire) if self.stored.form.has_effects else fire()
 
     def _owner(self, timer: int) -> dict[str, Any]:
+        """Returns the state of the object that has set a timer, or that of the template if the timer is unknown."""
         name = self.stored.timers.get(timer)
         return vars(self.object) if name is None else self.stored.entries[name].content
 
@@ -249,6 +263,7 @@ class _FolderCalls(MethodCalls):
     """Runs the methods of the folder itself, ``names`` and ``delete``."""
 
     def _attempt(self, journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
+        """Runs a command once. In old logs without effects, it uses the call encoding that all servers know."""
         if journal.definition.replays_commands:  # then all servers must accept the same calls
             method = journal.definition.for_all_servers(method)
         return super()._attempt(journal, method, replicated, arguments)

@@ -141,6 +141,7 @@ class ObjectMachine(RunsRounds):
         return self._query("", request)
 
     def _query(self, name: str, request: bytes) -> bytes:
+        """Runs a query on ``self.object``, unless it is quarantined. ``name`` is its name in a folder, or empty."""
         if name in self.stored.quarantine.slots:
             return self._quarantine_failure(name)
         self.stored.calls.object_name = self.name + name
@@ -171,6 +172,7 @@ class ObjectMachine(RunsRounds):
         return isinstance(work, bytes) or (work.timer > 0 and not self.stored.rules.replays_commands)
 
     def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
+        """Yields the executor's job, or None, for each item. Deleting the only object of a cluster is made to fail."""
         for each in work:
             job = self.job_of(each.item)
             if job is not None and each.item == DELETE:
@@ -353,6 +355,7 @@ class ObjectMachine(RunsRounds):
         return "", call
 
     def _effect(self, answer: bytes) -> Effect:
+        """Returns the effect of the call that has just ended: its answer, its changes and the timers it has set."""
         patches = PatchWriter(vars(self.object), self.stored.rules.shapes).patches()
         return Effect(answer, patches, self.stored.journal.armed.copy())
 
@@ -498,6 +501,7 @@ class ObjectMachine(RunsRounds):
             self.stored.caches.clear(self.object)
 
     def _load(self, _name: str, document: Any) -> Effect:
+        """Replaces the state by a dump, and returns the effect. Applying that effect also ends a quarantine."""
         self.stored.journal.begin_notes()
         replace_state(self.object, document, self.stored.form.shapes)
         return msgspec.structs.replace(self._effect(RETURNED), replaces=True)

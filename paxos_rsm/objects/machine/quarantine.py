@@ -27,6 +27,7 @@ class Quarantine:
         """
 
     def add(self, name: str, slot: int, journal: Journal) -> None:
+        """Quarantines an object from ``slot`` on. If it is quarantined already, it keeps its earlier slot."""
         journal.assign(self, "slots", {name: slot} | self.slots)
         journal.assign(self, "missed", {name: []} | self.missed)
 
@@ -44,6 +45,7 @@ class Quarantine:
             self.missed[name].append(patches)
 
     def for_digest(self) -> bytes:
+        """Returns the bytes that digests include, so that servers notice if they quarantine different objects."""
         return ENCODE(self.slots) if self.slots else b""
 
 

@@ -97,6 +97,7 @@ class ObjectSnapshots:
             return default
 
     def _view(self) -> View:
+        """Returns a view of the attributes in the logged form, which later commands do not change."""
         state = vars(self._stored.object)
         fields = {name: encodable(state[name], shape) for name, shape in self._stored.form.shapes.items()}
         return self._stored.journal.view(fields)
@@ -195,6 +196,7 @@ class ObjectSnapshots:
         return digest.digest()
 
     def _with_constants(self, function: Callable[..., T]) -> Callable[..., T]:
+        """Wraps a function so that it sees the logged values of the class constants, as commands do."""
         return with_constants(self._local.definition.cls, self._stored.rules.constants, function)
 
 

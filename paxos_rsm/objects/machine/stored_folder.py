@@ -56,7 +56,12 @@ class StoredFolder(StoredObject):
         return FolderEntry(instance, self.journal.view_count)
 
     def _convert(self, conversions: Conversions) -> None:
-        """Converts attributes in the template and in every object."""
+        """Replaces each attribute in ``conversions`` by its function's result, in the template and in every object.
+
+        The timer counter is converted only in the template, which counts for the whole folder. Objects created later
+        start from the converted values, and running snapshots keep the old ones. Converting an object's timers gives an
+        ordinary tracked dict, so it is wrapped again to keep the folder's timer index up to date.
+        """
         super()._convert(conversions)
         conversions = {name: each for name, each in conversions.items() if name != TIMERS_MADE}
         self._initial |= self._initial_contents(conversions)
@@ -81,6 +86,7 @@ class _Timers(TrackedDict):
     __slots__ = ("_all", "_name")
 
     def __init__(self, journal: Journal, timers: TrackedDict, all_timers: TrackedDict, name: str) -> None:
+        """Takes over the ``timers`` of the object ``name``, and adds them to the folder's index ``all_timers``."""
         super().__init__(journal, timers.key_shape, timers.value_shape)
         self.content = timers.content
         self._all = all_timers
@@ -88,12 +94,14 @@ class _Timers(TrackedDict):
         all_timers.content.update(dict.fromkeys(timers.content, name))
 
     def __setitem__(self, timer: int, scheduled: Any) -> None:
+        """Stores and indexes a timer. Raises ValueError if another object has its ID, as an edited dump may cause."""
         if (owner := self._all.get(timer, self._name)) != self._name:
             raise ValueError(f"timers: the object {owner!r} has the id {timer}; choose an unused one")
         super().__setitem__(timer, scheduled)
         self._all[timer] = self._name
 
     def apply_step(self, mutation: Mutation, timer: int, scheduled: Any) -> None:
+        """Applies one step of an effect, and indexes a new timer. A deletion goes through ``__delitem__``."""
         super().apply_step(mutation, timer, scheduled)
         if mutation is Mutation.SET:
             self._all[timer] = self._name

@@ -42,6 +42,7 @@ class StoredObject:
     """
 
     def __init__(self, replicated: Replicated, local: LocalClass) -> None:
+        """Takes over a new object. It has no logged form until the log or a snapshot supplies one."""
         self.object = replicated
         self.local = local
         self.caches = Caches(replicated)
@@ -85,6 +86,7 @@ class StoredObject:
         self.quarantine.slots = {}
 
     def check_timers(self, calls: Iterable[bytes]) -> None:
+        """In old logs, checks that this class has the commands that these encoded timer ``calls`` need."""
         self.rules.check_timers(calls, self.calls.commands)
 
     def size(self) -> tuple[int, int]:
@@ -155,6 +157,7 @@ class StoredObject:
                 self._convert({name: partial(with_variant, form.variants.get(name), shape, journal=journal)})
 
     def _convert(self, conversions: Conversions) -> None:
+        """Replaces each attribute in ``conversions`` by its function's result. The journal cannot undo this."""
         state = vars(self.object)
         state |= {name: convert(state[name]) for name, convert in conversions.items()}
 

@@ -70,6 +70,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     objects: Mapping[str, ObjectMachine]
 
     def __init__(self, codec: CommandCodec, objects: Mapping[str, ObjectMachine]) -> None:
+        """Gives each object a range of timer numbers by the hash of its name. Raises ConfigError if two collide."""
         super().__init__(codec)
         RunsRounds.__init__(self, dict(sorted(objects.items())))
         self._by_timer = {_timer_base(name): machine for name, machine in self.objects.items()}
@@ -88,9 +89,11 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     # ---- commands ------------------------------------------------------------------------------------------
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
+        """Applies commands that were logged without a caller and without effects."""
         return self.apply_effects(None, commands, None, at)
 
     def apply_as(self, caller: Caller | None, commands: Sequence[bytes], at: Position) -> list[Any]:
+        """Applies commands that were logged without effects, with the permissions of ``caller``."""
         if caller is None:  # only the store itself calls this, while it has alarms
             return super().apply_as(caller, commands, at)
         return self.apply_effects(caller, commands, None, at)
@@ -235,6 +238,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         return bytes([Outcome.RETURNED]) + msgspec.msgpack.encode((stored, answers))
 
     def encode_result(self, result: Any) -> bytes:
+        """Encodes a result of the store. The answer of an object is encoded already."""
         return result if type(result) is bytes else super().encode_result(result)
 
     # ---- rounds --------------------------------------------------------------------------------------------
@@ -305,6 +309,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
                 yield job
 
     def _may_call(self, caller: Caller, name: bytes, request: bytes) -> bool:
+        """Whether the caller may write the key ``objects/NAME`` and, for a load or delete, has the root role."""
         lacks_root = _is_operation(request) and self.access.may_administer(caller) is not None
         return not lacks_root and self._allows(caller, Put(b"objects/" + name, b""))
 
@@ -322,20 +327,24 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     # ---- queries -------------------------------------------------------------------------------------------
 
     def query(self, request: bytes) -> bytes:
+        """Passes a query to its object if it begins with a zero byte, and otherwise to the store."""
         if not request.startswith(b"\0"):
             return super().query(request)
         _, machine, call = self._resolve(request, is_command=False)
         return machine if isinstance(machine, bytes) else machine.query(call)
 
     def begin_query(self, request: bytes) -> bytes | Iterator[bytes]:
+        """Answers the query of an object at once. Only the store may answer in several steps."""
         return self.query(request) if request.startswith(b"\0") else super().begin_query(request)
 
     def query_refusal(self, caller: Caller, request: bytes) -> bytes | None:
+        """Returns the encoded refusal if the caller may not read the queried keys or object, and otherwise None."""
         if not request.startswith(b"\0"):
             return super().query_refusal(caller, request)
         return self._access_refusal(request, caller, 0, is_read=True) or None
 
     def has_changed(self) -> bool:
+        """Whether any object has changed since the last call. Asking an object resets it, so none is skipped."""
         return True in [machine.has_changed() for machine in self.objects.values()]  # asks each of them
 
     def part_of(self, request: bytes) -> object:
@@ -466,6 +475,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         super().restore(chain([head], reader.rest()))
 
     def digest(self) -> bytes:
+        """Returns a hash of the store and the existing objects. Without any, it equals that of a plain store."""
         digests = [machine.digest() for machine in self._existing().values()]
         of_store = super().digest()
         return blake2b(of_store + b"".join(digests), digest_size=16).digest() if digests else of_store

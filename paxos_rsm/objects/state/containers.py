@@ -92,6 +92,7 @@ class Tracked(StateNode):
         """See ``variants.py``."""
 
     def belongs_to(self, journal: Journal) -> bool:
+        """Whether this collection was created for the object, or folder, that has this journal."""
         return self._journal is journal
 
     def _record(self, undo: Callable[..., object], *arguments: Any) -> None:
@@ -162,11 +163,13 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         return converted if converted in self.content else key
 
     def __getitem__(self, key: Any) -> Any:
+        """Looks up a key, also as converted to the declared type. A key marked GONE may be in ``_pending``."""
         if (value := self.content.get(key, MISSING)) is MISSING:
             value = self.content[key := self.stored_key(key)]
         return value if value is not GONE else self._pending[key]
 
     def get(self, key: Any, default: Any = None) -> Any:
+        """Looks up a key, also as converted to the declared type. A key marked GONE may be in ``_pending``."""
         if (value := self.content.get(key, MISSING)) is MISSING:
             value = self.content.get(key := self.stored_key(key), default)
         return value if value is not GONE else self._pending.get(key, default)
@@ -229,6 +232,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         self._pending[key] = value
 
     def __delitem__(self, key: Any) -> None:
+        """Marks a key as GONE or removes it from ``_pending``, and records that for an undo and for the effect."""
         if self.content[key := self.stored_key(key)] is not GONE:
             self._set_gone(key)
         elif key in self._pending:
@@ -248,6 +252,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         self.content[key] = GONE
 
     def _undo_delete(self, key: Any, old: Any) -> None:
+        """Reverses :meth:`_set_gone`. ``old`` is the key's earlier entry in ``content``, or MISSING."""
         self._gone.pop(key, None)  # absent if a RecursionError came before the change
         self._undo_set("content", key, old)
 
@@ -317,11 +322,13 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
     # ---- methods that MutableMapping lacks, or implements unlike dict ---------------------------------------
 
     def setdefault(self, key: Any, default: Any = None) -> Any:
+        """Like ``dict.setdefault``, but returns the stored value, which may be a copy of ``default``."""
         if key not in self:
             self[key] = default
         return self[key]
 
     def popitem(self) -> tuple[Any, Any]:
+        """Removes and returns the last pair, as ``dict`` does. ``MutableMapping`` would take the first."""
         key = next(reversed(self), MISSING)
         if key is MISSING:
             raise KeyError("popitem(): dictionary is empty")
@@ -552,6 +559,8 @@ def in_order(elements: Iterable[Any]) -> Iterable[Any]:
 
 
 class TrackedSequence(Tracked, MutableSequence[Any]):
+    """The base of the lists and deques whose changes can be undone. ``_builtin`` is the class of ``content``."""
+
     __slots__ = ("value_shape",)
     _builtin: ClassVar[Any]
 
@@ -576,6 +585,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
             self.content[index] = value
 
     def __delitem__(self, index: Any) -> None:
+        """Deletes an element or a slice, and records the change for an undo and for the effect."""
         if isinstance(index, slice):
             items = self.content.copy()
             del items[index]
@@ -588,6 +598,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
             del self.content[index]
 
     def insert(self, index: int, value: Any) -> None:
+        """Inserts a validated copy of a value, and records the change for an undo and for the effect."""
         value = self.value_shape.store(value, self._journal)
         index = slice(index, None).indices(len(self.content))[0]  # clamped, as by list.insert
         self._record(self.content.__delitem__, index)

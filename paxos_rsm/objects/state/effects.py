@@ -93,6 +93,10 @@ class PatchWriter:
         return retry_on_overflow(self._patches)  # hashing or comparing a deep key recurses
 
     def _patches(self) -> list[Patch]:
+        """Groups the notes by container, and builds a patch for each one that is still in the state.
+
+        It may run a second time after a RecursionError, so it first forgets what it has written.
+        """
         self._written.clear()
         state, patches = self._state, []
         by_target: dict[int, list[Note]] = {}
@@ -207,6 +211,7 @@ def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: S
 
 
 def _apply(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Iterable[Patch]) -> None:
+    """Applies each step of each patch to the attribute, cell or collection that the patch's path names."""
     journal: Journal = state["_journal"]
     key: Any
     for patch in patches:

@@ -204,6 +204,7 @@ class Journal:
         self.notes, self.armed, self.is_strict, self._random = [], [], True, None
 
     def _reset_context(self, *values: Any) -> None:
+        """Restores the values that :meth:`begin_notes` has saved, when the command is undone."""
         self.at, self.checksum, self.armed, self.is_strict, self._random = values
 
     def copy_for_views(self, container: Journaled) -> None:

@@ -132,6 +132,7 @@ class Cell(StateNode):
         return self._codec.shown(content)
 
     def write(self, content: msgspec.Raw) -> None:
+        """Replaces the encoded record. Keeps the old one for snapshots and an undo, and notes it for the effect."""
         if self.last_view < self._journal.view_count:
             self._journal.copy_for_views(self)
         self._journal.changes.append((setattr, (self, "content", self.content)))
@@ -252,6 +253,7 @@ def save_records(journal: Journal, stack: list[Any]) -> None:
 
 @cache
 def _attributes_of(cls: Any) -> Iterable[str]:
+    """Returns the attributes to save so that an instance can be restored. Empty if the class is no record."""
     with suppress(Exception):  # a nested command may get any argument
         return (
             (*cls.model_fields, "__pydantic_fields_set__")

@@ -37,6 +37,7 @@ class Lookalike:
     """The class of Python."""
 
     def __new__(cls, *arguments: Any, **named: Any) -> Any:
+        """Creates a tracked collection if the first argument is a Journal, and otherwise a built-in one."""
         if arguments and type(arguments[0]) is Journal:
             return object.__new__(cls)
         return cls.PLAIN(*arguments, **named)  # `type(items)(...)`, as in dataclasses.asdict
@@ -52,6 +53,7 @@ class Lookalike:
         return bool(self.copy() == (other.copy() if isinstance(other, Lookalike) else other))  # type: ignore[attr-defined]
 
     def __reduce__(self: Any) -> tuple[Any, ...]:
+        """Makes ``pickle`` and ``copy`` produce a built-in collection that is detached from the state."""
         return copy, (self.copy(),)
 
     __hash__ = None  # type: ignore[assignment]
@@ -93,6 +95,7 @@ class _LikeSequence(Lookalike, TrackedSequence):
         return self.content.index(*arguments)
 
     def __imul__(self, times: int) -> Any:
+        """Repeats the elements in place. It uses ``clear`` and ``extend``, so that the journal sees the change."""
         if operator.index(times) < 1:
             self.clear()
         self.extend(list(self) * (times - 1))
@@ -153,6 +156,7 @@ class LikeSet(Lookalike, TrackedSet):
     __repr__, __eq__, __reduce__ = TrackedSet.__repr__, TrackedSet.__eq__, TrackedSet.__reduce__
 
     def __contains__(self, element: object) -> bool:
+        """Tests membership. Like the built-in set, it looks up a set as the equal frozenset."""
         return (frozenset(element) if isinstance(element, set) else element) in self.elements
 
     def discard(self, element: Any) -> None:
@@ -226,6 +230,7 @@ class LikeOrderedDict(LikeDict):
         return key, self.pop(key)
 
     def move_to_end(self, key: Any, last: bool = True) -> None:
+        """Moves a key to either end without copying its value. Moving it to the front rebuilds the whole dict."""
         value = TrackedDict.__getitem__(self, key := self.stored_key(key))
         if last:
             del self[key]
@@ -247,10 +252,13 @@ class _WithMissing(LikeDict):
         return self.__missing__(key) if value is GONE else value
 
     def pop(self, key: Any, *default: Any) -> Any:
+        """Removes a key and returns its value. An absent key gives ``default`` or KeyError, not ``__missing__``."""
         return super().pop(key) if key in self else {}.pop(key, *default)
 
 
 class LikeDefaultDict(_WithMissing):
+    """A defaultdict in the state. Snapshots cannot contain its factory, so ``DictShape`` supplies ``default``."""
+
     __slots__ = ("default", "record_class")
     PLAIN = defaultdict
     default: Callable[[Journal], Any] | None
@@ -260,6 +268,7 @@ class LikeDefaultDict(_WithMissing):
 
     @property
     def default_factory(self) -> Callable[[], Any] | None:
+        """A factory that returns defaults detached from the state, or None if this dict has no default."""
         if (default := self.default) is None:
             return None
         return self.record_class or (lambda: deepcopy(default(Journal())))
@@ -268,6 +277,10 @@ class LikeDefaultDict(_WithMissing):
         return defaultdict(self.default_factory, self.settled_content())
 
     def __missing__(self, key: Any) -> Any:
+        """Returns a new default for an absent key. A command also stores it, but a query cannot change the state.
+
+        Raises KeyError if this dict has no default, for example because its factory was not constant.
+        """
         if self.default is None:
             remedy = "a defaultdict in the state needs a constant default; use setdefault"
             raise safe_to_log(KeyError(key), remedy)

@@ -62,6 +62,7 @@ def as_bytes(value: Any) -> bytes:
 
 
 def _encode_model(model: Any) -> Any:
+    """Encoder hook that converts a pydantic model to a dict of its fields. Raises TypeError for other values."""
     if not is_model(type(model)):
         raise TypeError(f"Encoding objects of type {type(model).__name__} is unsupported")
     return portable(vars(model))

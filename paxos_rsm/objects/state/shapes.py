@@ -113,6 +113,7 @@ class Shape(ABC):
         return retry_on_overflow(self._loaded, data, journal)
 
     def _loaded(self, data: bytes, journal: Journal) -> Any:
+        """Decodes and loads one value. A value that is not a collection arrives in a one-element list."""
         content = self.decoder.decode(data)
         return self.load(content if self.is_collection else content[0], journal)
 
@@ -121,9 +122,14 @@ class Shape(ABC):
         return list(encoded(encodable(value, self), View(0, {})))
 
     def apply_key(self, key: Any, _journal: Journal) -> Any:
+        """Returns the key to store when an effect adds ``key`` to a dict or set.
+
+        Decoding has already given it the declared type, so it is unchanged. Only shapes for old logs override this.
+        """
         return key
 
     def converted(self, key: Any) -> Any:
+        """Converts a lookup key as :meth:`store` would, without affecting the state. Raises if it does not fit."""
         return self.store(key, Journal())
 
     def adopt(self, value: Any, _old: "Shape", journal: Journal) -> Any:
@@ -155,6 +161,7 @@ class _Value(Shape):
     is_collection = False
 
     def __init__(self, node: TypeNode, name: str) -> None:
+        """``name`` is the attribute, for messages. An unconstrained native scalar is ``exact``, and skips ``node``."""
         self._node, self._name = node, name
         self.exact = node.cls if node.dumps_as_is in NATIVE and not node.limits else None
         self.layout = self.exact or Any
@@ -185,6 +192,7 @@ class _Value(Shape):
         return stored
 
     def converted(self, key: Any) -> Any:
+        """Converts a lookup key to the declared type, such as text to a UUID, by encoding and decoding it."""
         node = self._node
         return key if type(key) is node.dumps_as_is else node.load(UNPACK(PACK(node.dump(key, FOR_COMMAND))))
 
@@ -204,6 +212,7 @@ class _Value(Shape):
         return encoded if self.exact else self._node.load(encoded)
 
     def adopt(self, value: Any, _old: Shape, _journal: Journal) -> Any:
+        """Converts a value stored under an earlier declared type, by encoding and decoding it with this one."""
         if type(value) is self.exact:
             return value
         return self._node.load(UNPACK(PACK(self._node.dump(_plain(value), TRUSTED))))
@@ -216,6 +225,7 @@ class CellShape(Shape):
     layout = msgspec.Raw
 
     def __init__(self, node: TypeNode, name: str) -> None:
+        """Chooses the fastest decoder for the type ``node``. ``name`` is the attribute, for messages."""
         self._node, self._name = node, name
         self.is_flat = isinstance(node, RecordNode) and node.is_flat
         fast = node.fast_decoder() if isinstance(node, RecordNode) else None
@@ -224,27 +234,40 @@ class CellShape(Shape):
         self._has_limits = any(each.limits and not each.parts for each, _ in node.walk())
 
     def store(self, value: Any, journal: Journal) -> Any:
+        """Returns a new cell that lends ``value`` itself. The end of the command validates and encodes it."""
         cell = Cell(journal, self, UNWRITTEN)
         journal.record(journal.loans.pop, cell, None)
         journal.loans[cell] = lent(value)  # checked at the end of the command, which may still change it
         return cell
 
     def load(self, encoded: Any, journal: Journal) -> Any:
+        """Returns a cell with a copy of the encoded record, which is decoded only when a call reads it."""
         return Cell(journal, self, encoded.copy())  # or it would keep a part of a snapshot in memory
 
     def adopt(self, value: Any, _old: Shape, journal: Journal) -> Any:
+        """Converts a value stored under an earlier declared type, by encoding it with this type into a new cell."""
         return Cell(journal, self, msgspec.Raw(PACK(self._node.dump(_plain(value), TRUSTED))))
 
     def encode(self, record: Any, seen: dict[int, Any], keeps_meaning: bool = False) -> bytes:
+        """Encodes a record, and adds its mutable parts to ``seen``. Raises TypeError if it cannot be stored.
+
+        ``keeps_meaning`` also refuses conversions that merge two keys, or rename an enum member or a record.
+        """
         try:
             return PACK(self._node.dump(record, Writing(seen=seen, keeps_meaning=keeps_meaning)))
         except WrongValue as error:
             raise _refusal(self._name, record, error) from None
 
     def compared(self, record: Any) -> bytes:
+        """Encodes a record to detect a query's changes. Omits the entries that reading a defaultdict adds."""
         return PACK(self._node.dump(record, Writing(is_trusted=True, skips_defaults=True)))
 
     def accepted(self, content: msgspec.Raw, before: msgspec.Raw, journal: Journal) -> msgspec.Raw:
+        """Returns the bytes to store for a record whose encoding has changed from ``before`` to ``content``.
+
+        An existing record keeps its bytes if the logged type is frozen. Raises TypeError if a scalar in ``content``
+        violates a constraint.
+        """
         if self._node.is_logged_as_frozen and before is not UNWRITTEN:
             return (
                 before  # It only lacks a retired field. Other servers have no cell that a patch could change.
@@ -257,6 +280,7 @@ class CellShape(Shape):
         return content
 
     def shown(self, content: msgspec.Raw) -> msgspec.Raw:
+        """Returns a cell's bytes for snapshots and effects. Only shapes for old logs need to convert them."""
         return content
 
 
@@ -270,6 +294,11 @@ class CollectionShape(Shape):
         self._kind, self._name = kind, name
 
     def store(self, value: Any, journal: Journal) -> Any:
+        """Returns a tracked copy of a collection. Raises TypeError if it does not have the declared type.
+
+        The journal remembers the original, to detect a later change that the copy would miss. Raises NotAgreed if the
+        value fits only this server's ``wider`` type.
+        """
         if self.wider is not None:
             self.wider.check_agreed(value)
         if issubclass(self._kind, dict):
@@ -377,6 +406,7 @@ class DictShape(CollectionShape):
         return shape.read(shape.parts(shape.store(self._record_class(), Journal())), journal)
 
     def _copy(self, value: Any, journal: Journal) -> Any:
+        """Returns a tracked dict with validated copies of the entries. It keeps the dict's class and default."""
         result = self._empty(self._variant_of(value, journal), journal)
         for key in value:
             stored = self._value.store(value[key], journal)
@@ -384,6 +414,7 @@ class DictShape(CollectionShape):
         return result
 
     def load(self, encoded: Any, journal: Journal) -> Any:
+        """Builds a tracked dict from the decoded pairs, and optional variant, in a snapshot or an effect."""
         variant, items = _variant_and_elements(encoded)
         result = self._empty(variant or self._declared, journal)
         load_key, load_value = self._key.load, self._value.load
@@ -391,6 +422,7 @@ class DictShape(CollectionShape):
         return result
 
     def adopt(self, value: Any, old: Shape, journal: Journal) -> Any:
+        """Returns a copy of a dict that the shape ``old`` has stored, with its entries converted to this type."""
         if not old.is_collection:
             return super().adopt(value, old, journal)
         result = self._empty(self._variant_of(value, journal), journal)
@@ -404,11 +436,14 @@ class DictShape(CollectionShape):
 
 
 class SetShape(CollectionShape):
+    """The shape of a set. A tracked set keeps its elements as the keys of a dict, so that they have an order."""
+
     def __init__(self, name: str, element: Shape) -> None:
         super().__init__(set, name)
         self._element, self.layout = element, LIST[element.layout]
 
     def _copy(self, value: Any, journal: Journal) -> Any:
+        """Returns a tracked set with validated copies of the elements, in an order that all servers share."""
         result = self.load((), journal)
         content = result.elements.content
         for each in in_order(value):
@@ -417,11 +452,13 @@ class SetShape(CollectionShape):
         return result
 
     def load(self, encoded: Any, journal: Journal) -> Any:
+        """Builds a tracked set from the decoded elements in a snapshot or an effect."""
         result = self._tracked(LikeSet, journal)(journal, self._element)
         result.elements.content = {self._element.load(each, journal): None for each in encoded}
         return result
 
     def adopt(self, value: Any, old: Shape, journal: Journal) -> Any:
+        """Returns a copy of a set that the shape ``old`` has stored, with its elements converted to this type."""
         if not old.is_collection:
             return super().adopt(value, old, journal)
         result, element = self.load((), journal), value.elements.key_shape
@@ -433,12 +470,14 @@ class ListShape(CollectionShape):
     """The shape of a list or deque."""
 
     def __init__(self, kind: type, name: str, item: Shape) -> None:
+        """``kind`` is ``list`` or ``deque``, and ``name`` is the attribute, for messages."""
         super().__init__(kind, name)
         self.inner = self._item = item
         self.has_records = item.has_records
         self.layout = LIST[item.layout] | VARIED[item.layout]
 
     def _empty(self, maxlen: int | None, journal: Journal) -> Any:
+        """Returns an empty tracked list or deque. Lists, and the deques of the oldest logs, ignore ``maxlen``."""
         result = self._tracked(LikeList if self._kind is list else LikeDeque, journal)(journal, self._item)
         if maxlen is not None and LikeDeque in type(result).__mro__:
             result.content, result.variant = collections.deque(maxlen=maxlen), Variant("deque", maxlen)
@@ -450,12 +489,14 @@ class ListShape(CollectionShape):
         return result
 
     def load(self, encoded: Any, journal: Journal) -> Any:
+        """Builds a tracked list or deque from the decoded elements and ``maxlen`` in a snapshot or an effect."""
         variant, items = _variant_and_elements(encoded)
         result = self._empty(None if variant is None else variant.maxlen, journal)
         result.content.extend(self._item.load(each, journal) for each in items)
         return result
 
     def adopt(self, value: Any, old: Shape, journal: Journal) -> Any:
+        """Returns a copy of a sequence that the shape ``old`` has stored, with its elements converted to this type."""
         if not old.is_collection:
             return super().adopt(value, old, journal)
         result = self._empty(getattr(value, "maxlen", None), journal)
@@ -488,12 +529,14 @@ class EventsShape(Shape):
         raise safe_to_log(TypeError(f"{self._name}: events cannot be replaced; use send()"))
 
     def adopt(self, value: Any, _old: Shape, journal: Journal) -> Any:
+        """Returns a copy of stored events, converted to this shape's event type. They keep their positions."""
         events, old = self.load((), journal), value.elements
         for position, event in old.settled_content().items():
             events.elements.content[position] = self._event_shape.adopt(event, old.value_shape, journal)
         return events
 
     def load(self, encoded: Any, journal: Journal) -> Any:
+        """Builds an object's Events from the declaration in its class and decoded pairs of position and event."""
         events = copy(self._declared)
         kind = LENDERS[dict] if self.has_records else TrackedDict
         events.store_in(journal, self._position_shape, self._event_shape, kind)
@@ -613,6 +656,7 @@ def pieces(value: Any, view: View) -> Iterator[Any]:
 
 
 def _content(value: Any, view: View) -> Any:
+    """Returns the built-in collection behind a tracked collection or Events, as of a view."""
     return view.content(value.elements if isinstance(value, TrackedSet | Events) else value)
 
 

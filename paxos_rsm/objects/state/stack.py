@@ -122,6 +122,7 @@ class Stack:
             sys.setrecursionlimit(self._extra_levels)
 
     def __exit__(self, *_: object) -> None:
+        """Restores the application's recursion limit and garbage collection after a call."""
         if sys.getrecursionlimit() == self._extra_levels:
             sys.setrecursionlimit(self._limit)
         if self._was_gc_enabled:

@@ -82,6 +82,7 @@ def _heapq_in_python() -> ModuleType:
 
 
 def _on_heap(in_c: Callable[..., Any], in_python: Callable[..., Any], heap: Any, *item: Any) -> Any:
+    """Calls a ``heapq`` function: its Python version for a list of the state, and otherwise its C version."""
     return (in_python if type(heap) in LISTS else in_c)(heap, *item)
 
 

@@ -57,6 +57,8 @@ def note_fillings(cls: Any) -> bool:
 
 
 class _NotedProperty(cached_property[Any]):
+    """A cached property that reports to FILLED when it is computed, so that its cache can be emptied later."""
+
     def __get__(self, value: Any, owner: type | None = None) -> Any:
         if value is not None:
             _note(value, str(self.attrname))
