@@ -24,7 +24,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm import _proto
-from paxos_rsm._proto import session_pb2
+from paxos_rsm._proto import admin_pb2, session_pb2
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.codec.kv import encode_command
 from paxos_rsm.core.paxos.types import join_frames, split_frames
@@ -215,6 +215,11 @@ class Conversation:
 
     async def finish(self):
         """Closes all calls and checks them. Returns the number of calls by method and status."""
+        if self.calls:
+            # Random requests rarely name a slot that exists, so summarize everything that the steps have logged.
+            self._send(
+                await self._open(Random(0), "Admin/Log"), admin_pb2.LogRequest(all=True).SerializeToString()
+            )
         for exchange in self.calls:
             exchange.call.done_writing()
         await settle()

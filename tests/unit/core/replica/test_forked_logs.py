@@ -185,7 +185,9 @@ async def test_a_member_stops_if_only_its_peers_notice_the_fork(monkeypatch):
         await put(cluster.running[0], "after", 2)
         noticing, refusal = [stage.node.me for stage in cluster.running.values()], LogSamples.refusal
         monkeypatch.setattr(
-            LogSamples, "refusal", lambda own, theirs: refusal(own, theirs) if own._me in noticing else None
+            LogSamples,
+            "refusal",
+            lambda own, theirs: refusal(own, theirs) if own._node.me in noticing else None,
         )
         await cluster.start(2)
         assert await cluster.answers() == ["after", "after", "forked"]
