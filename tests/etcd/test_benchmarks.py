@@ -19,3 +19,9 @@ def test_each_row_has_a_figure_for_each_system(part, rows, systems):
     assert [line.count("(") for line in lines] == [systems] * rows  # each figure has one parenthesis
     in_manual = {title for title in MANUAL_TITLES if ("lock" in title) == (part == "locks")}
     assert in_manual <= {line.split("|")[1].strip() for line in lines}
+
+
+def test_growth_compares_both_sizes_with_etcd():
+    command = [sys.executable, "-m", "benchmarks.growth", "--only", "page", "--scale", "0.001"]
+    printed = subprocess.check_output(command, text=True, encoding="utf-8")
+    assert [printed.count(each) for each in ("longest pause", "× etcd", "× the cost")] == [2, 2, 1]
