@@ -95,11 +95,13 @@ class HeaderDecoder:
     """
 
     def __init__(self, list_bytes_max: int) -> None:
+        """``list_bytes_max`` limits the decoded size of one header block."""
         self._decoder = Decoder(max_header_list_size=list_bytes_max)
         self._list_bytes_max = list_bytes_max
         self.known: _Memo[Head] = _Memo()
         """The cached blocks, decoded since the dynamic table last changed."""
         self._fields: _Memo[Field] = _Memo()
+        """The cached single fields. They are used only while the peer has no dynamic table."""
         self._has_table = True
 
     def decode(self, block: bytes) -> Head:
@@ -228,6 +230,7 @@ def encode_fields(fields: Iterable[Field]) -> bytes:
 
 
 def _encode_string(data: bytes) -> bytes:
+    """Encodes an HPACK string literal: its length, then its bytes without Huffman coding (RFC 7541, 5.2)."""
     length = len(data)
     if length < 0x7F:
         return bytes((length,)) + data

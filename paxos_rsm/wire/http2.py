@@ -170,6 +170,7 @@ class Connection(SendingHalf):
         return stream
 
     def ping(self) -> None:
+        """Sends a keepalive PING. The peer's answer calls ``on_pong``, if that is set."""
         self.send(frame(PING, 0, 0, KEEPALIVE_PING))
 
     def go_away(self, code: int = ErrorCode.NO_ERROR, reason: str = "") -> None:
@@ -338,6 +339,7 @@ class Connection(SendingHalf):
                 self.strikes += 1
             self._deliver_data(stream, payload, length, flags & END_STREAM)
             return
+        # The stream is not open, but its data still counts toward the connection's window (RFC 9113, 6.9).
         self._received += length
         if self._received >= CONNECTION_CREDIT_BYTES:
             self._open_window()
@@ -353,6 +355,7 @@ class Connection(SendingHalf):
             self.send(frame(RST_STREAM, 0, stream_id, pack(">L", ErrorCode.STREAM_CLOSED)))
 
     def _on_headers_frame(self, flags: int, stream_id: int, payload: bytes) -> None:
+        """Strips the padding and priority of a HEADERS frame. Handles its block, or waits for CONTINUATION frames."""
         if flags & PADDED:
             payload = _without_padding(payload)
         if flags & HAS_PRIORITY:
@@ -366,6 +369,7 @@ class Connection(SendingHalf):
             self._expected = CONTINUATION
 
     def _on_continuation(self, flags: int, stream_id: int, payload: bytes) -> None:
+        """Appends a CONTINUATION frame to the unfinished header block, and handles the block once it is complete."""
         if self._block is None or stream_id != self._block[0]:  # (stream id, END_STREAM flag, bytes so far)
             raise _ConnectionError("CONTINUATION without HEADERS before it")
         _, ended, block = self._block
@@ -457,6 +461,7 @@ class Connection(SendingHalf):
         stream.was_reset(code, reason, never_processed=False)
 
     def _on_reset(self, _flags: int, stream_id: int, payload: bytes) -> None:
+        """Ends the stream that the peer has reset. Only REFUSED_STREAM tells a client that a retry is safe."""
         if len(payload) != 4:
             raise _ConnectionError(f"RST_STREAM of {len(payload)} bytes", ErrorCode.FRAME_SIZE_ERROR)
         if self._is_idle(stream_id):
@@ -473,6 +478,7 @@ class Connection(SendingHalf):
             )
 
     def _on_window_update(self, _flags: int, stream_id: int, payload: bytes) -> None:
+        """Enlarges the send window of a stream, or that of the connection for stream 0 (RFC 9113, 6.9)."""
         if len(payload) != 4:
             raise _ConnectionError(f"WINDOW_UPDATE of {len(payload)} bytes", ErrorCode.FRAME_SIZE_ERROR)
         more = int.from_bytes(payload, "big") & WINDOW_MAX
@@ -514,6 +520,7 @@ class Connection(SendingHalf):
     # ---- frames of the connection --------------------------------------------------------------------------
 
     def _on_settings(self, flags: int, stream_id: int, payload: bytes) -> None:
+        """Applies and acknowledges the peer's settings. Calls ``on_capacity``, because they may allow more streams."""
         if stream_id != 0:
             raise _ConnectionError("SETTINGS on a stream")
         if len(payload) % 6 or (flags & ACK and payload):  # each setting has 6 bytes
@@ -617,6 +624,7 @@ class Connection(SendingHalf):
 
 
 def _without_padding(payload: bytes) -> bytes:
+    """Strips the padding from a frame's payload, whose first byte is the padding's length (RFC 9113, 6.1)."""
     if not payload or payload[0] >= len(payload):
         raise _ConnectionError("more padding than there is room for")
     return payload[1 : len(payload) - payload[0]]

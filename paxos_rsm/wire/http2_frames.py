@@ -53,5 +53,6 @@ class ErrorCode(IntEnum):
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
+    """Encodes a frame. ``struct`` has no 24-bit integer, so the length is packed in two parts."""
     size = len(payload)
     return pack_head(size >> 8, size & 255, kind, flags, stream_id) + payload

@@ -26,6 +26,7 @@ class HttpStream(Stream):
     __slots__ = ("_body_left", "_is_chunked", "_transport")
 
     def __init__(self, connection: Connection, replaced: Stream, outer: asyncio.BaseTransport) -> None:
+        """Takes the place of ``replaced`` in the connection. ``outer`` is the transport of the whole connection."""
         super().__init__(connection, replaced.id)
         self.has_head, self.peer_ended, self.head_bytes = True, replaced.peer_ended, replaced.head_bytes
         connection.streams[self.id] = self
@@ -71,6 +72,7 @@ class HttpStream(Stream):
         return not is_wrong
 
     def open_window(self) -> None:
+        """Restores the receive window to ``WINDOW_BYTES`` once less than half of it is left."""
         if self.receive_window < WINDOW_BYTES // 2:
             self.widen_window(WINDOW_BYTES)
 
@@ -78,6 +80,7 @@ class HttpStream(Stream):
         self._transport.lose(ConnectionResetError(reason))
 
     def all_sent(self) -> None:
+        """Lets the protocol write again, because the stream's queued data was sent."""
         self._transport.resume_writing()
 
 
@@ -169,6 +172,7 @@ class _StreamTransport(asyncio.Transport):
         self._is_reading = False
 
     def resume_reading(self) -> None:
+        """Marks the received data as consumed, which lets the client send more."""
         self._is_reading = True
         if not self._is_closing:
             self._stream.taken()
@@ -199,6 +203,7 @@ def _to_http1_request(head: Head, *, is_chunked: bool) -> bytes:
 
 
 def _to_http2_fields(head: bytes) -> list[Field]:
+    """Converts an HTTP/1 status line and headers to HTTP/2 fields, without those that HTTP/2 forbids."""
     first, *lines = head.split(b"\r\n")
     fields = [(b":status", first.split()[1])]
     for line in lines:

@@ -79,6 +79,7 @@ class _InnerEnd(asyncio.Transport):
             self._loop.call_soon(self.other.receive, bytes(data))
 
     def receive(self, data: bytes) -> None:
+        """Passes bytes from the other end to the protocol, in pieces that fit its read buffer."""
         while data and not self._is_closing:
             buffer = self.protocol.get_buffer(len(data))
             size = min(len(buffer), len(data))

@@ -119,6 +119,7 @@ def _first_connection(
 
 
 def _encode_request(host: str, port: int, method: str, request: bytes) -> bytes:
+    """Returns all bytes that the client sends: the preface, the largest windows, and the request on stream 1."""
     fields = {
         ":path": method,
         ":authority": f"{host}:{port}",

@@ -108,7 +108,11 @@ class Allocation:
         self.pool.enter(self, size_bytes, is_reserved=self.is_reserved)
 
     def count_as_reserved(self, size_bytes: int) -> None:
-        """Like :meth:`count`, for bytes that were produced under the reservation of another allocation."""
+        """Records ``size_bytes`` as reserved memory at once, without checking the pool's limit.
+
+        Use it for a large response that is already built and waits to be sent. As unreserved memory, that one response
+        could put the pool under pressure, which restricts other clients.
+        """
         self.pool.enter(self, size_bytes, is_reserved=True)
 
     def wait_for_client(self) -> None:
@@ -147,6 +151,7 @@ class MemoryPool:
         self._loop = asyncio.get_running_loop()
         self._bytes_max = bytes_max
         self._item_bytes_max = bytes_max - bytes_max // OTHERS_SHARE
+        """Maximum bytes that one reservation counts toward the limit, so that it leaves memory for others."""
         self._at_once_bytes = at_once_bytes
         self.allocations: dict[Allocation, None] = {}
         self.large_bytes = 0
@@ -180,6 +185,7 @@ class MemoryPool:
 
     @property
     def size_bytes(self) -> int:
+        """All counted bytes: reserved, unreserved, and those that the waiters already hold."""
         return self.large_bytes + self.small_bytes + self.waiting_bytes
 
     def by_client(self) -> Counter[str]:
@@ -274,11 +280,13 @@ class MemoryPool:
             self._end(self.waiters[-1].allocation, TOO_MANY)
 
     def _dequeue(self, waiter: _Waiter) -> None:
+        """Removes a waiter from the sorted queue. Its first two fields, ``turn`` and ``number``, locate it."""
         del self.waiters[bisect_left(self.waiters, waiter[:2])]
         self.waiting_bytes -= waiter.kept_bytes
         waiter.allocation.waiter = None
 
     def _admit_soon(self) -> None:
+        """Schedules an attempt to grant the first waiter's reservation, unless one is already scheduled."""
         if not self._is_admitting:
             self._is_admitting = True
             self._loop.call_soon(self._admit)
@@ -305,6 +313,7 @@ class MemoryPool:
             self._delayed.remove(client)
 
     def _start_checks(self) -> None:
+        """Starts the periodic check for slow clients with fresh speed measurements, unless it is running."""
         if self.timer is None:
             self._first_check, self.moved = self.checks, [Counter()]
             self.timer = self._loop.call_later(CHECK_S, self._check)
@@ -320,6 +329,7 @@ class MemoryPool:
             return
         self.timer = self._loop.call_later(CHECK_S, self._check)
         self.checks += 1
+        # Clients that the server itself delays are credited with enough bytes not to count as slow.
         self.moved[-1].update(dict.fromkeys(self._delayed, self.size_bytes))
         self.busy = {each for each in self.busy if not self._is_idle_for(each, ARRIVAL_CHECKS)}
         self._admit_soon()
@@ -330,6 +340,7 @@ class MemoryPool:
             self._last_turns = {key: turn for key, turn in self._last_turns.items() if turn > self._turn}
 
     def _is_idle_for(self, allocation: Allocation, checks: int) -> bool:
+        """Whether the allocation has waited for its client during at least this many periodic checks."""
         return allocation.idle_since is not None and self.checks - allocation.idle_since >= checks
 
     def _end_slow(self) -> None:

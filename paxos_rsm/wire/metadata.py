@@ -63,6 +63,7 @@ def decode_metadata(fields: Iterable[Field]) -> Metadata:
 
 
 def _from_base64(data: bytes) -> bytes:
+    """Decodes base64 with or without padding, as gRPC requires. Raises ValueError."""
     try:
         return base64.b64decode(data + b"=" * (-len(data) % 4), validate=True)
     except binascii.Error:

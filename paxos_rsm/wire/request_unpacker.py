@@ -28,13 +28,30 @@ class PackedCall(Protocol):
     """A call with compressed requests: see :class:`~paxos_rsm.wire.server_call.ServerCall`."""
 
     @property
-    def is_over(self) -> bool: ...
+    def is_over(self) -> bool:
+        """Whether the call has ended, or the client has left."""
+        ...
+
     @property
-    def has_unread(self) -> bool: ...
-    def decompress(self, message: bytes, bytes_max: int) -> bytes | None: ...
-    def pause_parsing(self) -> None: ...
-    def resume_parsing(self) -> None: ...
-    def wait_for_memory(self, budget: MemoryBudget, size_bytes: int, resume: Callable[[], None]) -> None: ...
+    def has_unread(self) -> bool:
+        """Whether earlier messages are still queued for the call's handler."""
+        ...
+
+    def decompress(self, message: bytes, bytes_max: int) -> bytes | None:
+        """Returns the decompressed message, or None if it exceeds ``bytes_max`` or has failed the call."""
+        ...
+
+    def pause_parsing(self) -> None:
+        """Holds back the current compressed message, and the data behind it."""
+        ...
+
+    def resume_parsing(self) -> None:
+        """Continues with the compressed message that was held back, and the data behind it."""
+        ...
+
+    def wait_for_memory(self, budget: MemoryBudget, size_bytes: int, resume: Callable[[], None]) -> None:
+        """Requests ``size_bytes`` from the budget's request pool. Calls ``resume`` once they are reserved."""
+        ...
 
 
 class _Unpacking(Enum):
@@ -58,6 +75,7 @@ class RequestUnpacker:
         self._connection = connection
         self._budget = budget
         self._next: _Unpacking | None = None
+        """How a message that was held back continues. None if there is none, or if it waits for the server."""
 
     @property
     def waits_for_server(self) -> bool:

@@ -31,6 +31,7 @@ class RpcServer:
     def __init__(
         self, calls: ServerCalls, limits: Limits | None = None, fallback: Fallback | None = None
     ) -> None:
+        """``calls`` has the methods to serve. ``fallback`` creates the protocol for clients that do not speak gRPC."""
         self.calls = calls
         self.limits = limits or Limits()
         self._fallback = fallback
@@ -131,6 +132,7 @@ class RpcServer:
         self._stopped.set()
 
     async def _wait_closed(self, seconds: float) -> None:
+        """Waits up to ``seconds`` until all connections are closed. A timeout is not an error."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds if self._ends else 0):
                 while self._ends:
@@ -155,6 +157,7 @@ class RpcServer:
         return received, sent
 
     def _lost(self, end: SocketEnd) -> None:
+        """Forgets a connection that was closed or passed to ``fallback``, but keeps its bytes in the traffic totals."""
         self._ends.discard(end)
         self._forget_undrained(end)
         self._past_received += end.received_bytes

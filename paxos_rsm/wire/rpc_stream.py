@@ -75,6 +75,7 @@ class RpcStream(Stream):
         """Size of a message that counts as unread until the peer ends the stream."""
         self._messages: deque[bytes] | None = None
         self._partial: bytearray | None = None
+        """Received bytes that have not been parsed into messages yet."""
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
 
@@ -199,6 +200,7 @@ class RpcStream(Stream):
         return unpacked
 
     def message_received(self, message: bytes) -> None:
+        """Passes a complete message to ``on_message`` if that is set, and otherwise queues it for the reader."""
         if self.on_message is not None:
             self.on_message(message)
             return
@@ -293,6 +295,7 @@ class RpcStream(Stream):
             raise self.error.copy()
 
     def all_sent(self) -> None:
+        """Wakes the writer and calls ``on_drained``, because the queued data was sent or the stream has ended."""
         if self._writer is not None and not self._writer.done():
             self._writer.set_result(None)
         if self.on_drained is not None:
@@ -301,10 +304,12 @@ class RpcStream(Stream):
     # ---- the end -------------------------------------------------------------------------------------------
 
     def fail(self, code: StatusCode, details: str) -> None:
+        """Resets the stream. The local reader and writer get this status, and the peer sees only a cancellation."""
         self.reset(ErrorCode.CANCEL)
         self.end_with(RpcError(code, details))
 
     def was_reset(self, code: int, reason: str, never_processed: bool) -> None:
+        """Ends the stream with the gRPC error for the HTTP/2 error ``code``. ``never_processed`` allows a retry."""
         self.end_with(RpcError(code_of_reset(code), reason, never_processed=never_processed))
 
     def end_with(self, error: RpcError) -> None:

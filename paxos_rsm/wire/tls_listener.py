@@ -74,6 +74,7 @@ class TlsListener:
         connect: Callable[[], asyncio.BaseProtocol],
         descriptor_max: int,
     ) -> None:
+        """Starts to accept at once. Connections with a file descriptor above ``descriptor_max`` are closed."""
         self._tls = tls
         self._connect = connect
         self._descriptor_max = descriptor_max
@@ -155,10 +156,15 @@ class _Handshake:
 
     @property
     def has_begun(self) -> bool:
+        """Whether the server has answered the client's first TLS message, which a port probe never sends.
+
+        Only the SSL objects of this package's contexts record that. For any other, the result is False.
+        """
         return getattr(self._end, "has_begun", False)
 
     @property
     def refusal(self) -> ssl.SSLError | None:
+        """The error for which the handshake was refused, or None if the SSL object has recorded none."""
         return getattr(self._end, "refusal", None)
 
 
@@ -171,6 +177,7 @@ class _Admission(asyncio.Protocol):
         self._host = host
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Refuses a client whose certificate is revoked or not allowed. Otherwise, installs the real protocol."""
         _shrink_buffer(transport)
         certificate = transport.get_extra_info("peercert")
         why = mismatch(getattr(transport.get_extra_info("ssl_object"), "refusal", None))
@@ -207,6 +214,7 @@ def _send_refusal(transport: asyncio.Transport, why: str) -> None:
 
 
 def _no_stream(_core: Connection, _stream_id: int) -> Stream:
+    """The ``accept`` callback of a refused connection, which needs one only to act as the server's end."""
     raise StreamGone("the connection is refused")
 
 

@@ -40,6 +40,7 @@ class Acquisition:
     def __init__(
         self, claim: HoldRequest, timeout_s: float | None, abort: Callable[[ClientError | None], None]
     ):
+        """Starts the timer. With ``timeout_s=None``, the client's timeout applies until the hold is queued."""
         self._claim, self._timeout_s, self._abort = claim, timeout_s, abort
         self._session = claim.client.core.session.here
         self.loop = self._session.running_loop()
@@ -58,6 +59,7 @@ class Acquisition:
             self._set_timer(timeout_s, lambda: abort(self._exhaustion_error()))
 
     def _set_timer(self, seconds: float, call: Callable[[], None] = lambda: None) -> None:
+        """Replaces the running timer. ``math.inf`` only cancels it."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self.loop.call_later(seconds, call) if seconds < math.inf else None
@@ -69,6 +71,7 @@ class Acquisition:
         self._set_timer(ANSWER_TRIPS * trip_s, self._no_answer)
 
     def _no_answer(self) -> None:
+        """Aborts the hold, because no server has admitted or queued it in time."""
         self._abort(self._exhaustion_error() or self._session.deadline_error())
 
     def _exhaustion_error(self) -> ClientError | None:

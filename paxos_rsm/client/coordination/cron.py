@@ -29,6 +29,11 @@ HINT = "Give five fields without the command, or six with the seconds first"
 
 
 class CronTimetable(Timetable):
+    """A timetable that follows a cron expression in the time zone ``tz``.
+
+    It skips runs that are at least ``max_delay_s`` late, and runs from before the schedule took effect.
+    """
+
     def __init__(
         self,
         client: StoreMethods,
@@ -66,6 +71,7 @@ class CronTimetable(Timetable):
         return next(at_s for at_s in times if at_s > now_s)
 
     def interval_at(self, now_ms: int) -> tuple[int, int]:
+        """Returns the last scheduled time up to ``now_ms``, and the next one. Caches the pair."""
         if not self._current_ms <= now_ms < self._next_ms:
             now_s = now_ms // 1000  # cronsim's reverse order misses times in a repeated hour, so search
             self._current_ms = bisect(range(now_s), now_s, key=self._after_s) * 1000

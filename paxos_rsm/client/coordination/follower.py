@@ -107,11 +107,13 @@ class Follower(Generic[E]):
             self._start_task(wait)
 
     def _start_task(self, is_read: bool) -> None:
+        """Starts the background task, whose end stops the follower. ``is_read`` skips its first read."""
         self._client.core.on_close(self.stop)
         self._task = asyncio.create_task(self._follow(is_read), name="paxos_rsm client follower")
         self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:
+        """Stops the updates permanently, and wakes the callers of :meth:`until`. The copy stays readable."""
         reset_if_forked()
         self.is_stopped, self._is_inherited = True, False
         self._client.core.closers.pop(self.stop, None)
@@ -243,6 +245,7 @@ class Follower(Generic[E]):
         self.wake_waiters()
 
     def wake_waiters(self) -> None:
+        """Makes the callers of :meth:`until` check their conditions again."""
         self._changed.set()
         self._changed.clear()
 

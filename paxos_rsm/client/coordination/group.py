@@ -151,6 +151,7 @@ class AsyncGroup:
 
     @property
     def _followed(self) -> Follower[_Registration]:
+        """The local copy of the group's entries. Raises InvalidArgument before the first :meth:`join`."""
         if self._follower is None:
             raise InvalidArgument(f"the group {shown(self._name)} was not joined; use it in a with block")
         return self._follower

@@ -115,6 +115,7 @@ class HoldDriver:
     """``_acquisition`` and ``_key`` exist until :meth:`_forget`. Each retry creates a new ``_key``."""
 
     def __init__(self, claim: HoldRequest, value: bytes) -> None:
+        """``claim`` has the lock's name and options, and ``value`` is stored in the hold's key."""
         self.lost: asyncio.Event = LossEvent(self.is_overdue)
         self.key, self.lease = b"", claim.lease
         self.loss: LeaseLost | None = None
@@ -146,10 +147,12 @@ class HoldDriver:
 
     @property
     def held(self) -> bool:
+        """Whether the lock is held, and the work has not been asked to stop."""
         return self.was_admitted and not self.lost.is_set() and self._machine.state is State.HELD
 
     @property
     def is_released(self) -> bool:
+        """Whether the owner has given up the hold, or its acquisition has failed. Its key may still exist."""
         reset_if_forked()
         return self._machine.state in RELEASED
 
@@ -170,6 +173,7 @@ class HoldDriver:
         return self.token
 
     async def guard(self, work: Awaitable[T]) -> T:
+        """Awaits ``work`` and returns its result. Cancels it and raises LeaseLost when ``lost`` is set."""
         return await guarded(work, self.held, self.lost, self._why_stopped)
 
     def is_overdue(self) -> bool:
@@ -307,6 +311,7 @@ class HoldDriver:
         self.handle(Event.LEASE_LOST, loss)
 
     def key_lost(self, loss: LeaseLost) -> None:
+        """Reports that a request has found the hold's key gone. Does nothing unless the lock is held."""
         if self._machine.state is State.HELD:
             self._key.lose(loss)
 
@@ -378,6 +383,7 @@ class HoldDriver:
                     self._report_loss(error, logging.DEBUG if event is Event.ABORT else logging.WARNING)
 
     def _notify(self, observers: Observers) -> None:
+        """Calls each observer with this hold, and removes it so that it runs only once."""
         while observers:
             observers.pop()(self)
 

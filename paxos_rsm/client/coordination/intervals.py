@@ -172,6 +172,7 @@ async def clock_ms(client: RecipeClient, *, median: bool = False) -> int:
 
 
 def _warn_of_repeat(lock: HoldDriver) -> None:
+    """Warns that the next holder may repeat the run, if the lock was lost because of ``max_hold_s``."""
     if lock.has_exceeded_max_hold:
         log.warning(
             "the overdue run of %s may be repeated; raise max_hold_s, or pass repeat=False", lock.claim
@@ -182,6 +183,7 @@ async def follow(timetable: Timetable, runner: Runner) -> None:
     """Runs ``work`` whenever a run is due and this process is the first to get the lock."""
 
     async def attempt() -> bool:
+        """Sleeps if no run is due, or else competes for it. Returns False if ``work`` was interrupted."""
         if wait_ms := (await timetable.next_run())[1]:
             await asyncio.sleep(min(wait_ms / 1000, SLEEP_S_MAX))
             return True

@@ -161,10 +161,12 @@ def is_immutable(value: Any) -> bool:
 
 
 def _is_model(kind: Any) -> bool:
+    """Whether ``kind`` is a pydantic model class."""
     return isinstance(kind, type) and hasattr(kind, "model_validate_json")
 
 
 def _is_record(kind: Any) -> bool:
+    """Whether ``kind`` is a dataclass or a pydantic model class."""
     return isinstance(kind, type) and (is_dataclass(kind) or _is_model(kind))
 
 
@@ -221,6 +223,7 @@ def _require_type(raw: Any, *kinds: type) -> Any:
 
 
 def _read_model(kind: Any, raw: Any) -> Any:
+    """Converts parsed JSON to the pydantic model ``kind``. Raises a ValueError that names the invalid fields."""
     try:
         return kind.model_validate_json(json.dumps(raw))
     except ValueError as error:  # its text quotes the input, which may be secret
@@ -229,6 +232,7 @@ def _read_model(kind: Any, raw: Any) -> Any:
 
 
 def _read_literal(options: tuple[Any, ...], raw: Any) -> Any:
+    """Returns ``raw`` if it is among a Literal's ``options``. Types must match too, because ``True == 1``."""
     if not any(type(raw) is type(each) and raw == each for each in options):
         raise ValueError(f"expected one of {options}")
     return raw

@@ -124,6 +124,10 @@ class LockState(ContenderState):
     def __init__(
         self, claim: HoldRequest, raise_if_lost: bool, timeout_s: float | None, owner: StrOrBytes | None
     ) -> None:
+        """``timeout_s`` is the default wait for the lock. ``owner`` names the holder, by default this process.
+
+        With ``raise_if_lost``, a block whose hold was lost raises LeaseLost when it exits.
+        """
         super().__init__(claim, raise_if_lost)
         if owner is not None:
             owner_value(owner)  # raises if it is invalid
@@ -140,9 +144,11 @@ class LockState(ContenderState):
         return None if self in _unpinned.get() else self._pinned_hold
 
     def current(self) -> HoldDriver | None:
+        """Returns the block's hold for a pinned copy, and otherwise the hold that this task or thread sees."""
         return self._pinned() or self._holds.shown()
 
     def at_risk(self) -> HoldDriver:
+        """Returns the hold that supplies the caller's ``lost`` event. A pinned copy uses its block's hold."""
         return self._pinned() or super().at_risk()
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
@@ -192,6 +198,7 @@ class LockState(ContenderState):
         return self._refuse_deadlock(acquired) if may_deadlock else acquired
 
     def _register(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
+        """Records that ``hold`` belongs to ``caller``, and to its ``with`` block if there is one."""
         caller.add(hold)
         self._holds.begin(caller, hold, block)
         if block is not None:
@@ -276,6 +283,7 @@ class SideState(LockState):
     def __init__(
         self, plain: LockState, timeout_s: float | None, holds: HoldOwners, blocks: OpenBlocks, *, reads: bool
     ) -> None:
+        """``plain`` supplies the name, the options and the default timeout. ``reads`` selects the side."""
         claim = replace(plain.claim, admission=Admission(reads=reads))
         wait_s = plain.timeout_s if timeout_s is None else timeout_s
         super().__init__(claim, plain.raise_if_lost, wait_s, plain.owner)
@@ -291,5 +299,6 @@ class SideState(LockState):
         return attempt
 
     def _register(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
+        """Also records the hold for the whole side, so that the side's other lock objects can find it."""
         super()._register(caller, hold, block)
         self._side.begin(caller, hold, None)

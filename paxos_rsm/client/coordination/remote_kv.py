@@ -19,6 +19,7 @@ class RemoteKv:
         self._timeout_s = timeout_s
 
     def encode(self, txn: pb.TxnRequest) -> bytes:
+        """Returns the transaction as a serialized command, with the namespace's prefix added to its keys."""
         return pb.KvCommand(txn=self._client.namespace.txn(txn)).SerializeToString()
 
     async def write(self, txn: pb.TxnRequest) -> pb.TxnResponse:
@@ -26,6 +27,7 @@ class RemoteKv:
         return self.decode(await self._client.core.session.submit(self.encode(txn), timeout_s))
 
     async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
+        """Executes a read-only transaction as a linearizable query, which writes nothing to the log."""
         timeout_s = self._client.timeout(self._timeout_s)
         answer = await self._client.core.session.query(self.encode(txn), False, timeout_s)
         return self.decode(answer.result)

@@ -178,6 +178,7 @@ class Runner:
         return self._error
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
+        """Unregisters the runner when its loop has ended. Keeps the loop's error, unless there is an earlier one."""
         self.client.core.runners.remove(self)
         if self._grace is not None:
             self._grace.cancel()

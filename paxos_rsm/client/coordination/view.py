@@ -135,6 +135,7 @@ class _LiveMapping(Mapping[str, T]):
     @property
     def age_s(self) -> float:
         """Seconds since a server last confirmed the values. Under two seconds, except during an outage or a backlog."""
+        # In a forked child, this resumes the updates.
         self.snapshot()
         return self._follower.age_s
 
@@ -187,6 +188,7 @@ class _LiveMapping(Mapping[str, T]):
         return remove
 
     def _differs_from(self, known: ViewSnapshot[T]) -> bool:
+        """Whether the current keys or values differ from ``known``. The identity check avoids most comparisons."""
         return (old := known._entries) is not self._follower.entries and old != self._follower.entries  # noqa: SLF001
 
     def _due_callbacks(self) -> list[object]:
@@ -218,12 +220,14 @@ class AsyncLiveView(_LiveMapping[T]):
     """
 
     def __init__(self, client: StoreMethods, prefix: StrOrBytes, kind: Any) -> None:
+        """``kind`` is the type of the values. ``bytes`` are stored unchanged, and other types as JSON."""
         self._client = RecipeClient(client)
         self._prefix = to_bytes(prefix, "a prefix")
         self._codec = None if kind is bytes else JsonCodec(kind)
         super().__init__(Follower(self._client, self._prefix, partial(_view_entry, self._codec)))
 
     def __del__(self) -> None:
+        # The attribute is missing if the constructor has raised.
         if "_follower" in vars(self):
             self._follower.soon(self._follower.stop)
 
@@ -343,15 +347,18 @@ class LiveView(_LiveMapping[T]):
             self._background.run(self._async.close)
 
     def _resume(self) -> None:
+        """Restarts the updates in a forked child, and waits briefly for current values."""
         if not self._background.stopped:
             self._background.run(self._follower.refresh)
 
     def _start_dispatcher(self) -> None:
+        """Starts the thread that runs the callbacks, unless this process has one."""
         thread = threading.Thread(target=self._dispatch, name="paxos_rsm view", daemon=True)
         if self._dispatchers.setdefault(this_process(), thread) is thread:
             thread.start()
 
     def _dispatch(self) -> None:
+        """Runs the callbacks in this thread after each change, until the view is closed."""
         with suppress(Unavailable, UnknownOutcome):  # closed, or a greenlet that a fork has copied
             while True:
                 self._background.run(partial(self._follower.until, self._due_callbacks))

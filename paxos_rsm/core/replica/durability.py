@@ -27,6 +27,7 @@ class DurabilityBarrier:
     """
 
     def __init__(self, promised: Ballot) -> None:
+        """``promised`` is the acceptor's promise at startup, which is already on disk."""
         self.last_batch = self.durable_batch = self._must_be_durable = 0
         self.held: deque[_HeldMessages] = deque()
         self.durable_promise = self._written_promise = promised

@@ -44,6 +44,7 @@ class EntryTimes:
         self._durable.append(_BatchTime(at, batch))
 
     def begin_applying(self, at: float) -> None:
+        """Records that a turn starts to apply entries or serve reads at the time ``at``."""
         self.applied_at, self.is_applying = at, True
 
     def end_applying(self) -> None:

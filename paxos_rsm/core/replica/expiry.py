@@ -76,7 +76,9 @@ class Expiry:
         self._tick_ms = tick_ms
         self._every_ticks = max(1, 1000 // tick_ms)
         self._seen: dict[int, _LastActivity] = {}
+        """Each session's last active slot, and the tick from which its silence counts."""
         self._next_at = 0
+        """Tick of the next check."""
 
     def dropped(self, frames: Iterable[bytes]) -> None:
         """Restarts the timeouts of the sessions whose frames the leader's full queue has dropped."""

@@ -38,6 +38,7 @@ class FileWatch:
         from_thread: Callable[..., None],
         failed: "asyncio.Future[None]",
     ) -> None:
+        """``writer`` owns the storage thread. ``failed`` completes when the replica fails, which ends the checks."""
         self._directory = directory
         self._writer = writer
         self._snapshots = snapshots
@@ -87,6 +88,7 @@ class FileWatch:
             self._running_checks.remove(checked)
 
     def lost(self, paths: Sequence[str]) -> None:
+        """Logs that these files were deleted or changed, and records the loss for the server's status."""
         self.lost_at, self.lost_path = time.time(), paths[0]
         log.error("another program has deleted or changed files of the data directory: %s", ", ".join(paths))
 

@@ -72,6 +72,7 @@ class LogSamples:
         return None
 
     def _checksum(self, slot: Slot) -> int | None:
+        """Returns the checksum of a decided entry, as saved by :meth:`keep` or from the log. None if unknown."""
         return self._kept[slot] if slot in self._kept else self._in_log(slot)
 
     def _in_log(self, slot: Slot) -> int | None:

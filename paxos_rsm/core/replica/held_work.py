@@ -32,6 +32,7 @@ class HeldCommands:
         self._frame_bytes_max = frame_bytes_max
         self._commands: dict[int, Work] = {}
         self._received_below = 0
+        """The client has acknowledged the results below this sequence number."""
         self._calls_below = 0
         """No command from this number on needs an effect."""
         self._probed_seq: int | None = None
@@ -143,6 +144,7 @@ class HeldTimeouts:
         self._timeouts = first | self._timeouts | first  # both their order and their values
 
     def peek(self) -> list[Work]:
+        """Returns the first timeouts that fit one frame, without removing them."""
         return list(islice(self._timeouts.values(), FRAME_ITEMS_MAX))
 
     def take(self, work: Sequence[Work], effects: Sequence[bytes]) -> list[bytes]:

@@ -40,6 +40,7 @@ class MemberRequests:
         self._resend_ticks = resend_ticks
         self.waiting: dict[int, _WaitingChange] = {}
         self._seen: Configuration | None = None
+        """The configuration that :meth:`decided` last checked. None forces another check."""
 
     def ask(self, request_id: int, change: Change, done: ChangeDone) -> None:
         """Requests a change, and repeats the request until it is finished or forgotten. Calls ``done`` once."""
@@ -51,6 +52,7 @@ class MemberRequests:
         self.waiting.pop(request_id, None)
 
     def tick(self) -> None:
+        """Resends each request that the leader has not confirmed within ``resend_ticks``."""
         now = self._node.ticks.now
         for request_id, waiting in self.waiting.items():
             if not waiting.is_decided and now - waiting.asked_at >= self._resend_ticks:

@@ -38,6 +38,7 @@ class Notices:
         tick_ms: int,
         applied_slot: Callable[[], int] = int,
     ) -> None:
+        """Detects the optional interfaces of ``machine``. ``applied_slot`` supplies the slot for error messages."""
         self.is_restoring = False
         """Whether another thread may be restoring a raw state machine, which must not be called then."""
         self._applied_slot = applied_slot

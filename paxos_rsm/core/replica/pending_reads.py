@@ -34,6 +34,7 @@ class PendingReads:
     """
 
     def __init__(self, node: Node, on_caught_up: Callable[[], None]) -> None:
+        """``on_caught_up`` is called once, just before the first read is served."""
         self._node = node
         self._on_caught_up = on_caught_up
         self.queued: list[ReadDone] = []
@@ -66,6 +67,7 @@ class PendingReads:
 
     @property
     def _is_retry_due(self) -> bool:
+        """Whether an election timeout has passed since the last request for a read index."""
         return self._node.ticks.now - self._asked_at >= self._node.election_ticks
 
     def _index_min(self) -> Slot:

@@ -111,6 +111,7 @@ class Rearming:
         return Batch(join_frames(frames))
 
     def _finish(self) -> None:
+        """Ends the rearming, and runs the actions that :meth:`when_done` has postponed."""
         self._step, postponed, self._postponed = _Step.DONE, self._postponed, []
         for action in postponed:
             action()

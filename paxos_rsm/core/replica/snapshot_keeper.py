@@ -201,6 +201,7 @@ class SnapshotKeeper:
         self.check_files(self._end_saving)
 
     def _end_saving(self) -> None:
+        """Ends one job that replaces a lost snapshot. After the last one, the server sends its votes again."""
         self.saving -= 1
 
     async def _check_files(self, done: Callable[[], object]) -> None:
@@ -269,6 +270,7 @@ class SnapshotKeeper:
         return result
 
     async def _wait_until_taken(self) -> None:
+        """Pauses the calling job until no snapshot is being taken."""
         while self.taking:
             await _Pause(self._until_taken.append)
 
@@ -312,6 +314,7 @@ class SnapshotKeeper:
             self._replica.transfer.written(task.slot, through)
 
     def _write_part(self, task: WritePart) -> int:
+        """Writes a fetched part on the snapshot thread. Returns the offset at which the file now ends."""
         fetch = self._open_fetch(task.slot, task.size)
         fetch.write(task.offset, task.data)
         return fetch.offset
@@ -364,6 +367,7 @@ class SnapshotKeeper:
         self._replica.transfer.finished()
 
     def _finish_fetch(self, task: FinishFetch) -> SnapshotInfo:
+        """Verifies the fetched file and makes it durable, on the snapshot thread. Raises SnapshotDamaged."""
         fetch = self._open_fetch(task.slot, task.size)
         self._fetch = None
         return fetch.finish()

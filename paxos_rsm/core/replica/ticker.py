@@ -28,6 +28,7 @@ class Ticker:
     def __init__(
         self, node: Node, clock: Clock, call_at: Callable[..., Any], wake: Callable[[], None]
     ) -> None:
+        """``call_at`` is the event loop's method for setting a timer. ``wake`` is called when that timer fires."""
         self._node = node
         self._clock = clock
         self._call_at, self._wake = call_at, wake
@@ -40,6 +41,7 @@ class Ticker:
         self.idle = 1
         """Ticks that the timer waits for: nothing is due before the last of them."""
         self._paused_s = 0.0
+        """Length of the last pause of the process, which ended at ``_resumed_at``."""
         self._resumed_at = 0.0
         self._unconfirmed = 0
         """A poll for reads that only some members were asked to confirm (``Reads.unconfirmed``)."""
@@ -50,6 +52,7 @@ class Ticker:
         self._timer_has_fired = False
 
     def start(self) -> None:
+        """Counts ticks from now on, so that the time of the startup does not count."""
         self.ticked_at = self._clock.now()
 
     def catch_up(self) -> None:

@@ -122,6 +122,11 @@ class Transfer:
         is_alive: Callable[[NodeId], bool] = lambda node: True,
         round_trip_ticks: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
+        """``rate_bytes_per_tick`` limits the sending. ``timeout_ticks`` is the shortest wait before a retry.
+
+        ``is_alive`` returns whether a peer was heard recently. ``round_trip_ticks`` lengthens the wait for a distant
+        peer.
+        """
         self.ticks = ticks
         self._rate = rate_bytes_per_tick
         self._part_bytes = part_bytes
@@ -134,6 +139,7 @@ class Transfer:
         self._window: FetchWindow | None = None
         """Kept for the next fetch from the same peer, because parts that were requested earlier may still arrive."""
         self.begun = 0
+        """Number of fetches started so far. The replica uses it to rotate among the peers."""
         self.failed_peer: NodeId | None = None
         """The peer of the last fetch, if it has sent a damaged snapshot or none."""
         self._at_least: Slot = 0
@@ -142,6 +148,7 @@ class Transfer:
         # sending
         self._requests: dict[NodeId, deque[ReadPart]] = {}
         self._budget = 0
+        """Bytes that the rate limit allows to send now."""
         self.newest: Slot = 0
         """Slot of the newest durable snapshot on this server; 0 if there is none."""
         self.wanted_from: Slot = 0
@@ -163,7 +170,10 @@ class Transfer:
         return bool(self._messages or self._tasks)
 
     def tick(self) -> None:
-        """Repeats requests without an answer, and sends parts as the rate allows."""
+        """Retries or abandons a stalled fetch, and sends requested parts as the rate limit allows.
+
+        A fetch is abandoned after too many tries, or at the first timeout if its peer sends no messages at all.
+        """
         now = self.ticks.now
         ticks, self._ticked_at = now - self._ticked_at, now
         fetch = self._fetch
@@ -184,9 +194,11 @@ class Transfer:
                 fetch.progress_at = now
                 fetch.window.timed_out(has_gap=bool(fetch.early))
                 self._request_parts()
+        # Refill the token bucket. Its limit keeps an idle period from causing a large burst.
         budget_max = max(self._rate, WINDOW_PARTS * self._part_bytes)
         self._budget = min(self._budget + ticks * self._rate, budget_max)
         self._serve()
+        # Forget peers that stopped fetching long ago, so that the log is no longer kept for them (`keep_above`).
         for node in [n for n, sent in self._sent.items() if now - sent.tick > 20 * self._timeout_ticks]:
             del self._sent[node]
 
@@ -251,6 +263,7 @@ class Transfer:
             return
         if message.size > SNAPSHOT_BYTES_MAX:
             return
+        # The first part tells which snapshot the peer has chosen, and its size.
         if not fetch.received and message.offset == 0 and message.slot >= self._at_least:
             fetch.slot, fetch.size = message.slot, message.size
             fetch.asked = len(message.data)
@@ -357,7 +370,10 @@ class Transfer:
         self.newest = older_slot
 
     def asked(self, sender: NodeId, message: FetchSnapshot) -> None:
-        """Handles a peer's request for a part."""
+        """Queues a peer's request for a part, unless it is a duplicate or the peer has too many queued.
+
+        Offset 0 begins a fetch, and asks for the newest snapshot if that covers at least ``message.slot``.
+        """
         slot = message.slot
         if message.offset == 0 and slot <= self.newest:
             slot = self.newest

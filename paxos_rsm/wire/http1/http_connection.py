@@ -217,6 +217,7 @@ class HttpConnection(asyncio.Protocol):
     # ---- requests ------------------------------------------------------------------------------------------
 
     async def _serve(self) -> None:
+        """Answers all requests and closes the connection. A timeout or an unexpected error aborts it."""
         try:
             await self._answer_all()
             await self._end()
@@ -307,6 +308,7 @@ class HttpConnection(asyncio.Protocol):
         await self._until_client_acts()
 
     async def _until_client_acts(self) -> None:
+        """Waits until the client sends data, closes its side, or has read enough for writing to resume."""
         self._moved.clear()
         await self._moved.wait()
 
@@ -351,12 +353,15 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def _client(self) -> str:
+        """The client's address, which identifies it in the memory budget."""
         return peer_name(self.transport.get_extra_info("peername"))
 
     def _evict(self, _reason: str) -> None:
+        """Aborts the connection, because the memory budget needs the memory that it holds."""
         self.transport.abort()
 
     def _release_request(self) -> None:
+        """Returns the memory of the request's body to the budget."""
         if self.incoming is not None:
             self.incoming.release()
             self.incoming = None

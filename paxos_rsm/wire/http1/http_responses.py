@@ -47,6 +47,7 @@ def json_response(value: Any, status: int = HTTPStatus.OK) -> Response:
 
 
 def json_line(value: Any) -> bytes:
+    """Returns compact JSON on one line, without a line feed."""
     return json.dumps(value, separators=(",", ":")).encode()
 
 

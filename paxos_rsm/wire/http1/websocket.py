@@ -59,6 +59,8 @@ def accept(request: HttpRequest, answer: Conversation, subprotocol: str = "") ->
 
 
 class _Websocket:
+    """The server's side of an open websocket. It queues at most one received part, so a fast client has to wait."""
+
     def __init__(self, connection: HttpConnection) -> None:
         self._connection = connection
         self._frames = Connection(SERVER)
