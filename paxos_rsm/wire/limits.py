@@ -29,6 +29,8 @@ class Limits:
     """The same before the reader has received anything, if that is less. ``SMALL_BYTES`` with a memory budget."""
     unread_bytes_max: int = 64 * MIB
     """Maximum size of received and unread data of a connection without a memory budget, beside one larger message."""
+    not_sent_bytes: int = 128 * KIB
+    """Bytes that the kernel may buffer ahead of the network. More would delay urgent data."""
     strikes_max: int = 100_000
     """Maximum number of frames within ``strikes_s`` that cost the peer nothing, such as pings, settings and empty
     frames. A reset counts as five, so a client can cancel all its calls at once.

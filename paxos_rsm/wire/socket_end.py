@@ -31,8 +31,6 @@ Fallback: TypeAlias = Callable[[], asyncio.BaseProtocol]
 READ_BYTES = 128 * 1024
 WRITE_BYTES = 64 * 1024
 """Data is written in pieces of about this size, so that the socket can report that it is full."""
-NOT_SENT_BYTES = 128 * 1024
-"""Bytes that the kernel may buffer ahead of the network. More would delay urgent data."""
 TCP_NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 """Some builds of Python lack the name. Windows lacks the option."""
 REPLIES_BYTES_MAX = 4 * 1024 * 1024
@@ -87,6 +85,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         self._heard_at = 0.0
         self._buffered_bytes = 0
         """Unacknowledged bytes of our writes at the last check."""
+        self._not_sent_bytes = 0
         self._is_pinged = False
         """Whether a PING was sent since the last received bytes."""
         self._timer: asyncio.TimerHandle | None = None
@@ -110,14 +109,21 @@ class SocketEnd(asyncio.BufferedProtocol):
         if raw is not None and not self.core.is_client and raw.fileno() > self.core.limits.descriptor_max:
             self.transport.abort()  # the system assigns the lowest free number, so all lower ones are in use
             return
-        if TCP_NOTSENT_LOWAT and raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
-            with suppress(OSError):  # a sandbox may lack it, and macOS refuses it after a reset
-                raw.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
+        self._limit_kernel_buffer()
         self._strikes_since = self._heard_at = self._now()
         if self.core.is_client:
             self._start()
         else:
             self._check_peer_in(self.core.limits.handshake_s)
+
+    def _limit_kernel_buffer(self) -> None:
+        """Passes ``Limits.not_sent_bytes`` to the socket, if it has changed."""
+        if self.transport is None or self._not_sent_bytes == self.core.limits.not_sent_bytes:
+            return
+        self._not_sent_bytes, raw = self.core.limits.not_sent_bytes, self.transport.get_extra_info("socket")
+        if TCP_NOTSENT_LOWAT and raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
+            with suppress(OSError):  # a sandbox may lack it, and macOS refuses it after a reset
+                raw.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, self._not_sent_bytes)
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         return self._buffer
@@ -161,6 +167,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         self.core.paused = True
 
     def resume_writing(self) -> None:
+        self._limit_kernel_buffer()
         self.core.paused = False
         self.core.pump()
 

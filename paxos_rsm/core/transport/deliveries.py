@@ -11,7 +11,7 @@ import math
 from collections import deque
 from collections.abc import Hashable
 
-from paxos_rsm.core.paxos.messages import CatchUpReply
+from paxos_rsm.core.paxos.messages import Accept, CatchUpReply
 from paxos_rsm.core.transport.peer_frames import Packed
 from paxos_rsm.util.structs import mutable
 
@@ -34,6 +34,8 @@ class Deliveries:
         self.written_frames = 1
         self.are_confirmed = False
         """Whether the peer is new enough to confirm frames."""
+        self.sent_slot = 0
+        """The slot of the last Accept that has left the queue."""
         self._by_key: dict[Hashable, _Delivery] = {}
         self._unconfirmed: deque[tuple[int, _Delivery]] = deque()
         """The written messages, each with the number of its last frame."""
@@ -57,6 +59,8 @@ class Deliveries:
 
     def dequeued(self, packed: Packed) -> None:
         """Notes that the next frame completes a message."""
+        if packed.kind is Accept:
+            self.sent_slot = packed.slots[0]
         if (delivery := self._by_key.get(packed.key)) is not None:
             self._unconfirmed.append((self.written_frames + 1, delivery))
 

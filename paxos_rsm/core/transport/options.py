@@ -20,7 +20,6 @@ STREAMS_PER_CONNECTION_MAX = 8
 
 KEEPALIVE_ROUND_TRIPS = 4
 """Round trips for the answer to a PING: one, plus three for a packet that is lost twice."""
-SLOW_KEEPALIVE_FACTOR = 3
 
 
 @record
@@ -59,19 +58,15 @@ class TransportOptions:
     """Time without a message after which the streams of a process give way to a new process of its member."""
 
 
-def wire_limits(options: TransportOptions, rtt_ms: int = 0, *, is_slow: bool = False) -> Limits:
-    """Returns the limits of both ends of a connection between servers.
-
-    ``is_slow``: a PING may wait behind slow bulk data, and then for the repair of a loss, so it gets more time.
-    """
-    timeout_ms = options.keepalive_timeout_ms * (SLOW_KEEPALIVE_FACTOR if is_slow else 1)
+def wire_limits(options: TransportOptions, rtt_ms: int = 0) -> Limits:
+    """Returns the limits of both ends of a connection between servers."""
     return Limits(
         message_bytes_max=RECEIVED_BYTES_MAX,
         streams_max=STREAMS_PER_CONNECTION_MAX,
         stream_window_bytes=STREAM_WINDOW_BYTES,
         handshake_s=options.handshake_timeout_ms / 1000,
         ping_after_s=options.keepalive_ms / 1000,
-        ping_timeout_s=(timeout_ms + KEEPALIVE_ROUND_TRIPS * rtt_ms) / 1000,
+        ping_timeout_s=(options.keepalive_timeout_ms + KEEPALIVE_ROUND_TRIPS * rtt_ms) / 1000,
     )
 
 

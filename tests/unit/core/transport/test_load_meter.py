@@ -3,6 +3,7 @@
 import pytest
 
 from paxos_rsm.core.transport.load_meter import SLOW_MEMORY_S, LoadMeter
+from paxos_rsm.wire.limits import Limits
 
 PIECE, HEARTBEAT = 65_536, 50
 TICK_S, TICKS = 0.05, 40
@@ -28,3 +29,14 @@ def test_bulk_data_is_slow_only_if_it_is_delayed_while_frames_keep_arriving(case
         meter.sample(tick * TICK_S, *(SLOW | NOT_SLOW)[case](tick))
     assert meter.is_slow(TICKS * TICK_S + 2.5) == (case in SLOW)
     assert not meter.is_slow(TICKS * TICK_S + SLOW_MEMORY_S)
+
+
+@pytest.mark.parametrize(("bytes_per_s", "buffers_less"), [(250_000, True), (10_000_000, False)])
+def test_a_slow_link_waits_longer_for_pings_and_buffers_less_if_it_is_narrow(bytes_per_s, buffers_less):
+    meter, usual = LoadMeter(), Limits()
+    for tick in range(TICKS):
+        meter.sample(tick * TICK_S, int(tick * TICK_S * bytes_per_s), tick * HEARTBEAT, None, 0.3)
+    fitted = meter.fit(usual, TICKS * TICK_S)
+    assert fitted.ping_timeout_s > usual.ping_timeout_s
+    assert (fitted.not_sent_bytes < usual.not_sent_bytes) == buffers_less
+    assert meter.fit(usual, TICKS * TICK_S + SLOW_MEMORY_S) == usual
