@@ -316,6 +316,8 @@ class End(asyncio.Transport):
         loop.after(limit.carry(len(data), loop.now), self._leave_limit)
 
     def _leave_limit(self) -> None:
+        now, limit = self.network.loop.now, self.network.limits[self.machine, self.peer.machine]
+        self._arrives_at = max(self._arrives_at, now + limit.take_stall_s(now))
         self._put_on_link(*self._at_limit.popleft())
         if self._at_limit:
             self._enter_limit()

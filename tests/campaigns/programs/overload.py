@@ -1,6 +1,7 @@
 """An overload ends when its cause ends. See docs/internals/simulator.md for the definitions.
 
 Links or disks are limited, clients write at a steady rate, and one trigger causes a backlog. No caller retries.
+Bystanders hold locks, and write nothing.
 """
 
 import asyncio
@@ -12,17 +13,20 @@ from math import inf
 from paxos_rsm import AsyncClient
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import ClientError
-from paxos_rsm.lab.engine.bandwidth import Bandwidth
+from paxos_rsm.lab.engine.bandwidth import LOSS_AFTER_S, Bandwidth
 from paxos_rsm.lab.world.program import SEGMENT_BYTES
 from tests.campaigns.programs.store import until
 
 MB = 1_000_000
 BURST, LARGE_VALUE, RESTART = "a burst", "a large value", "a restart"
 FAILOVER, CATCH_UP_FAILOVER = "a failover", "a failover during a catch-up"
-TRIGGERS = (BURST, RESTART, LARGE_VALUE, FAILOVER, BURST, CATCH_UP_FAILOVER)
+PERIODIC = "periodic bursts"
+TRIGGERS = (BURST, RESTART, LARGE_VALUE, FAILOVER, BURST, CATCH_UP_FAILOVER, PERIODIC)
+WITHOUT_CRASH = (BURST, LARGE_VALUE, PERIODIC)
+PERIODS = 4
 LINKS, DISKS = "links", "disks"
 ALL, FOLLOWER, LEADER = "all members", "one follower", "the leader"
-CAPACITIES = {LINKS: (0.25 * MB, 1.25 * MB, 2.5 * MB, 6.25 * MB), DISKS: (1 * MB, 2 * MB, 4 * MB)}
+CAPACITIES = {LINKS: (0.25 * MB, 0.5 * MB, 1.25 * MB, 2.5 * MB, 6.25 * MB), DISKS: (1 * MB, 2 * MB, 4 * MB)}
 """Bytes per second, in ascending order."""
 LARGE_VALUE_BYTES = 1_400_000
 BACKLOG_BYTES_MAX = 24 * MB
@@ -37,6 +41,8 @@ GRACE_S = 5.0
 RATIO_MAX = 1.5
 """Maximum bytes per useful byte, for backlogs from RATIO_FROM_BYTES."""
 RATIO_FROM_BYTES = 10 * MB
+LOCKS_BYTES_PER_S_MIN = 0.5 * MB
+"""Minimum capacity of the links on which no bystander may lose its lock."""
 
 WARM_UP_S = 2.5
 STABLE_S = 6.0
@@ -60,6 +66,10 @@ class OverloadScenario:
     value_bytes: int
     by_snapshot: bool
     timeout_s: float
+    repair_s: float = 0.0
+    """Seconds of each retransmission stall on a saturated link."""
+    through_follower: bool = False
+    """Whether the writers know only one follower."""
 
     @classmethod
     def draw(cls, world):
@@ -69,12 +79,17 @@ class OverloadScenario:
         if trigger == LARGE_VALUE:
             bytes_per_s = CAPACITIES[resource][0] * random.choice((1, 2))
             values, value_bytes = 1, LARGE_VALUE_BYTES
+        elif trigger == PERIODIC:
+            bytes_per_s = random.choice(CAPACITIES[resource][:3])
+            value_bytes = random.choice((50_000, 200_000, 700_000))
+            values = int(bytes_per_s * random.uniform(3, 5) / value_bytes)
         else:
             bytes_per_s = random.choice(CAPACITIES[resource])
             value_bytes = random.choice((50_000, 200_000))
             values = int(min(bytes_per_s * random.uniform(3, 12), BACKLOG_BYTES_MAX) / value_bytes)
         # With the other triggers, a limit at the leader alone would often have no effect.
-        places = (ALL, ALL, FOLLOWER, LEADER) if trigger in (BURST, LARGE_VALUE) else (ALL, FOLLOWER)
+        places = (ALL, ALL, FOLLOWER, LEADER) if trigger in WITHOUT_CRASH else (ALL, FOLLOWER)
+        is_narrow = resource == LINKS and bytes_per_s < 2 * MB
         return cls(
             trigger=trigger,
             members=random.choice((3, 3, 3, 3, 5)),
@@ -86,6 +101,8 @@ class OverloadScenario:
             value_bytes=value_bytes,
             by_snapshot=catches_up and resource == LINKS and random.random() < 0.5,
             timeout_s=random.choice((5.0, 60.0)),
+            repair_s=random.choice((0.0, 0.0, 0.7, 1.4)) if is_narrow else 0.0,
+            through_follower=trigger in WITHOUT_CRASH and random.random() < 0.3,
         )
 
     @property
@@ -94,13 +111,19 @@ class OverloadScenario:
 
     @property
     def spare_bytes_per_s(self):
-        return self.bytes_per_s * (1 - self.load)
+        return self.bytes_per_s * (LOSS_AFTER_S / (LOSS_AFTER_S + self.repair_s) - self.load)
+
+    @property
+    def must_keep_locks(self):
+        has_capacity = self.resource == LINKS and self.bytes_per_s >= LOCKS_BYTES_PER_S_MIN
+        return has_capacity and self.trigger in WITHOUT_CRASH
 
     def __str__(self):
         return (
             f"{self.trigger}{' by snapshot' if self.by_snapshot else ''} with {self.values} values of "
             f"{self.value_bytes // 1000} kB, {self.members} members, {self.resource} of "
-            f"{self.bytes_per_s / MB:g} MB/s at {self.limited}, load {self.load:.0%}, timeout {self.timeout_s:g} s"
+            f"{self.bytes_per_s / MB:g} MB/s at {self.limited}, load {self.load:.0%}, timeout {self.timeout_s:g} s, "
+            f"stalls of {self.repair_s:g} s{', through one follower' if self.through_follower else ''}"
         )
 
 
@@ -231,12 +254,16 @@ def leaders_of(cluster):
     return [(node.leader[1], name) for name, node in nodes.items() if node.role == "leader"]
 
 
+def endpoint_of(cluster, server):
+    return cluster.endpoints[list(cluster).index(server)]
+
+
 def set_limits(world, cluster, scenario, limited):
     """Limits the resource at these servers. All other links and disks only count their bytes."""
 
     def limit(resource, *servers):
         applies = resource == scenario.resource and any(each in limited for each in servers)
-        return Bandwidth(scenario.bytes_per_s if applies else inf)
+        return Bandwidth(scenario.bytes_per_s, repair_s=scenario.repair_s) if applies else Bandwidth(inf)
 
     for server in cluster:
         server.machine.disk.limit = limit(DISKS, server)
@@ -262,20 +289,32 @@ async def fail_over(world, cluster, scenario, backlog_bytes):
     return backlog_bytes - done_bytes
 
 
-async def check_recovery(world, scenario, writes, monitor, backlog_bytes):
+async def hold_locks(world, clients):
+    """Returns a held default lock of each client. Their renewals are spread over time."""
+    locks = [client.lock(f"locks/{number}") for number, client in enumerate(clients)]
+    for lock in locks:
+        await lock.acquire()
+        await world.sleep(3.3 / len(locks))
+    return locks
+
+
+async def check_recovery(world, scenario, writes, monitor, backlog_bytes, locks):
     began, ideal_s = world.now, backlog_bytes / scenario.spare_bytes_per_s
     limit_s = 2 * ideal_s + GRACE_S
     took_s = await monitor.measure(limit_s + OVERTIME_S)
     ratios = {each.server.name: each.ratios() for each in monitor.meters}
     snapshots = sum(len(each.snapshots) for each in monitor.meters)
+    lost = sum(not lock.held for lock in locks)
     report = (
         f"{scenario}: recovery {took_s:.1f} s, ideal {ideal_s:.1f} s, limit {limit_s:.1f} s; "
         f"slow writes until {max(0, writes.slow_at - began):.1f} s, "
         f"lag until {max(0, monitor.lagged_at - began):.1f} s; {writes.failed} of {writes.started} writes failed; "
+        f"{lost} of {len(locks)} locks lost; "
         f"leader changes {monitor.leader_changes}, snapshots {snapshots}; bytes per useful byte on links/in logs: "
         + ", ".join(f"{name} {links:.2f}/{log:.2f}" for name, (links, log) in ratios.items())
     )
     world.note("overload", report)
+    assert not (lost and scenario.must_keep_locks), f"bystanders suffer from {report}"
     assert took_s <= limit_s, f"late recovery from {report}"
     if backlog_bytes >= RATIO_FROM_BYTES and not monitor.leader_changes:
         assert max(map(max, ratios.values())) <= RATIO_MAX, f"too many copies after {report}"
@@ -283,9 +322,14 @@ async def check_recovery(world, scenario, writes, monitor, backlog_bytes):
 
 
 async def play_scenario(world, cluster, scenario, writes):
+    locks = await hold_locks(world, [cluster.client() for _ in range(CLIENTS)])
     leader = cluster[await cluster.wait_for_leader()]
     follower = world.random.choice([each for each in cluster if each is not leader])
     world.note("overload", f"the leader is {leader.name}, and the chosen follower is {follower.name}")
+    if scenario.through_follower:
+        writes = OpenLoopWrites(
+            world, [AsyncClient(endpoint_of(cluster, follower), timeout_s=scenario.timeout_s)]
+        )
     catches_up = scenario.trigger in (RESTART, CATCH_UP_FAILOVER)
     if catches_up:
         # The follower misses most of its backlog before the limits begin, which saves simulated time.
@@ -308,12 +352,15 @@ async def play_scenario(world, cluster, scenario, writes):
         backlog_bytes += steady_bytes_per_s * WARM_UP_S
         await restart(world, cluster, follower)
     else:
-        for _ in range(scenario.values):
-            writes.start(scenario.value_bytes)
+        for period in range(PERIODS if scenario.trigger == PERIODIC else 1):
+            if period:
+                await world.sleep(2 * backlog_bytes / scenario.spare_bytes_per_s)
+            for _ in range(scenario.values):
+                writes.start(scenario.value_bytes)
     monitor = RecoveryMonitor(world, cluster, writes)
     if scenario.trigger in (FAILOVER, CATCH_UP_FAILOVER):
         backlog_bytes = 2 * await fail_over(world, cluster, scenario, backlog_bytes)
-    await check_recovery(world, scenario, writes, monitor, backlog_bytes)
+    await check_recovery(world, scenario, writes, monitor, backlog_bytes, locks)
     steady.cancel()
 
 

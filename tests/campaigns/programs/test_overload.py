@@ -92,3 +92,57 @@ def test_a_view_at_a_lagging_server_shows_its_age():
         assert (len(view), view.age_s < 2) == (1, True)
 
     play(program, clients=1)
+
+
+def test_locks_survive_a_hand_over_on_equally_narrow_links():
+    async def program(world, cluster, writes):
+        before = overload.leaders_of(cluster)
+        locks = await overload.hold_locks(world, [AsyncClient(each) for each in cluster.endpoints])
+        set_limits(world, cluster, replace(BURST, bytes_per_s=0.5 * MB), cluster)
+        for _ in range(65):
+            writes.start(200_000)
+        await world.sleep(28)
+        assert overload.leaders_of(cluster) != before
+        assert all(lock.held for lock in locks)
+
+    play(program)
+
+
+def test_the_leader_stays_while_tcp_repairs_a_loss():
+    async def program(world, cluster, writes):
+        before = overload.leaders_of(cluster)
+        client = AsyncClient(overload.endpoint_of(cluster, cluster[before[0][1]]), timeout_s=20)
+        set_limits(world, cluster, replace(BURST, repair_s=2), cluster)
+        began = world.now
+        await client.put("big", b"v" * 800_000)
+        assert (world.now - began > 5, overload.leaders_of(cluster)) == (True, before)
+
+    play(program, clients=0)
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_load_through_a_follower_replaces_the_leader_only_if_its_own_links_are_narrow(is_leader):
+    async def program(world, cluster, writes):
+        leader = cluster[await cluster.wait_for_leader()]
+        follower = next(each for each in cluster if each is not leader)
+        set_limits(world, cluster, BURST, [leader if is_leader else follower])
+        writes = OpenLoopWrites(world, [AsyncClient(overload.endpoint_of(cluster, follower))])
+        steady = asyncio.create_task(writes.run(2 * BURST.bytes_per_s))
+        await world.sleep(20)
+        steady.cancel()
+        assert (await cluster.wait_for_leader() != leader.name) == is_leader
+
+    play(program, clients=0)
+
+
+def test_a_ping_behind_slow_data_and_a_loss_closes_no_connection():
+    async def program(world, cluster, writes):
+        client = AsyncClient(
+            overload.endpoint_of(cluster, cluster[await cluster.wait_for_leader()]), timeout_s=60
+        )
+        set_limits(world, cluster, replace(BURST, bytes_per_s=0.125 * MB, repair_s=2), cluster)
+        ends = [end for end in world.network.ends if (end.machine, end.peer.machine) in world.network.limits]
+        await client.put("big", b"v" * 900_000)
+        assert not any(end.is_gone for end in ends)
+
+    play(program, clients=0)
