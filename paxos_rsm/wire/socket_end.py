@@ -64,6 +64,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         fallback: Fallback | None = None,
         on_lost: "Callable[[SocketEnd], None] | None" = None,
     ) -> None:
+        """A server passes ``accept``, which creates the stream for each new request. Without it, this is a client."""
         self.core = Connection(limits, self._send, accept)
         self.core.on_more = self._flush_soon
         self.core.on_strikes = self._check_strikes
@@ -172,6 +173,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         self.core.pump()
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Fails all streams with the reason for the loss, and notifies the owner."""
         if self._timer is not None:
             self._timer.cancel()
         self.is_lost = True
@@ -210,6 +212,7 @@ class SocketEnd(asyncio.BufferedProtocol):
                 self.transport.close()
 
     def abort(self, reason: str) -> None:
+        """Fails all streams with ``reason``, and closes the socket without sending the buffered data."""
         if self.transport is not None and not self.is_lost:
             self.core.lost(reason)
             self.transport.abort()
