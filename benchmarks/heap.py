@@ -45,7 +45,8 @@ def measure(method: Method) -> tuple[float, float]:
     values = [b"x" * rng.randint(2000, 8000) for _ in range(VALUES)]
     for index in rng.sample(range(VALUES), VALUES * 9 // 10):
         values[index] = b""
-        bytes(4096)  # A server allocates between two steps of a compaction, which makes glibc sort its free blocks.
+        # A server allocates between two steps of a compaction, which makes glibc sort its free blocks.
+        bytes(4096)
     pause_ms = asyncio.run(longest_pause_ms(method))
     return memory_bytes() / 1e6, pause_ms
 

@@ -59,7 +59,11 @@ class Roster:
             self._node.set_genesis(Configuration(initial.cluster_id, members, sizes))
 
     def change_route(self, route: Route | None) -> None:
-        """Records a new route to the leader, updates the counters of leader changes, and notifies the watchers."""
+        """Records the route to the leader, or None if there is no leader, and notifies the watchers.
+
+        A leader with a higher ballot counts in ``leader_changes``, and also in ``failovers`` unless its predecessor
+        handed over. A leader that is found again without an election counts in ``leader_losses``.
+        """
         before, self.route = self.route, route
         if route is not None and (before is None or before.leader != route.leader):
             if route.ballot > self._last_leader_ballot:

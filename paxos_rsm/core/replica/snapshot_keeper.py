@@ -224,7 +224,11 @@ class SnapshotKeeper:
         done()
 
     def _can_save(self) -> bool:
-        """Whether a lost file still needs replacing, and the state in memory is usable and new enough for that."""
+        """Whether a snapshot should be taken now to replace lost files.
+
+        One is needed while the newest snapshot is older than ``_needed_slot``. It can be taken once that slot is
+        applied, unless the state in memory is missing or being replaced.
+        """
         replica = self._replica
         has_state = not (self.installing or replica.node.waits_for_state)
         return has_state and replica.transfer.newest < self._needed_slot <= replica.machine.applied_slot

@@ -379,7 +379,11 @@ class LiteralNode(TypeNode):
         return dict.fromkeys(sorted(map(_label_of, self.values or ())), "")
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
-        """Restricts this node to the values of the logged Literal. Raises OtherType if the class has dropped one."""
+        """Lets :meth:`dump` write only the values of the logged Literal, which all servers can read.
+
+        Enum members are compared by canonical name, because a logged name may now be an alias. Raises OtherType if
+        this server's Literal lacks a logged value.
+        """
         base = self.parts[""]
         self._agreed = [*map(base.own_name, form.details)] if isinstance(base, EnumNode) else form.details
         if self.values is not None and self._agreed - self.details().keys():

@@ -403,9 +403,10 @@ class AnyNode(UnionNode):
         return member.to_json(value, place)
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
-        """Reads JSON as its natural Python type, or as the type that a dump records for this place.
+        """Converts parsed JSON to a value of type ``Any``. By default, numbers parsed as Decimal become floats.
 
-        A dict restores its recorded class itself. JSON that is declared as ``Unread`` is returned unchanged.
+        A dump of the state notes the classes that JSON cannot show (``place.hidden()``), and such a note selects the
+        member. ``Unread`` JSON is returned unchanged, to be converted when its type is known.
         """
         if self._is_unread:
             return content

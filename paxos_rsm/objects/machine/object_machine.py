@@ -351,7 +351,10 @@ class ObjectMachine(RunsRounds):
         return ""
 
     def _split_name(self, call: bytes) -> tuple[str, bytes]:
-        """Splits a call into the name of an object in a folder, if any, and the rest."""
+        """Returns ``("", call)``, because the calls of a single object carry no object name.
+
+        A folder holds many named objects, and overrides this to return the name and the rest of the call.
+        """
         return "", call
 
     def _effect(self, answer: bytes) -> Effect:

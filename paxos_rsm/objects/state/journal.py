@@ -244,7 +244,11 @@ class Journal:
         self.is_locked, self.is_used_locally = True, False
 
     def begin(self) -> int:
-        """Begins a command that the program or another command calls. Returns its mark for :meth:`end`."""
+        """Begins a command that Python code calls directly. Returns its position in the undo log, for :meth:`end`.
+
+        In a server (``is_locked``), only a running command may do that, so a query gets a TypeError. Outside a server,
+        this records that the object is now in use. The rest is the same as for a command from the log.
+        """
         if self.is_locked and self.changes is READ_ONLY:
             raise safe_to_log(TypeError("a query cannot call a command"))
         self.is_used_locally = not self.is_locked
