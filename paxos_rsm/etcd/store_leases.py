@@ -10,8 +10,8 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseKeepAlive
 from paxos_rsm.util.structs import record
 
-REARMED_MAX = 2_048
-"""Maximum number of leases that a new leader renews. Each one delays the failover by about 20 microseconds."""
+REARMED_MAX = 1_024
+"""Maximum number of leases that a new leader renews. Each one delays the failover."""
 
 
 @record
