@@ -170,7 +170,7 @@ class KeepAlives:
         not_renewed = []
         for keep_alive, left_ms in zip(waiting, remaining_ms, strict=True):
             if is_early:
-                ttl_s = left_ms // 1000  # the leader has rounded it up by less than a tick
+                ttl_s = left_ms // 1000
             elif lease := self._machine.lease(keep_alive.lease):
                 ttl_s = lease.ttl_s
             else:

@@ -62,6 +62,8 @@ class _Watched:
     armed: int = 0
     since: int = 0
     ticks: int = 0
+    duration_ms: int = 0
+    """Not rounded to ticks, whose length may differ between servers."""
     once: OneShot | None = None
     """None for a timer that can be renewed."""
     check_at: int = 0
@@ -216,14 +218,14 @@ class Timers:
             return NOT_RESTARTED
         watched.since = self.ticks.now
         self._restarted.append(watched)
-        return watched.ticks * self._tick_ms
+        return watched.duration_ms
 
     def recheck(self, timers: Sequence[int], restarted: Sequence[int], machine: SessionMachine) -> list[int]:
         """Returns the results of :meth:`restart`, with NOT_RESTARTED for timers that have since ended or changed."""
         self._take_armed(machine)
         running = [self._watched.get(timer) if machine.is_armed(timer) else None for timer in timers]
         return [
-            duration_ms if watched and watched.ticks * self._tick_ms == duration_ms else NOT_RESTARTED
+            duration_ms if watched and watched.duration_ms == duration_ms else NOT_RESTARTED
             for watched, duration_ms in zip(running, restarted, strict=True)
         ]
 
@@ -257,7 +259,8 @@ class Timers:
         watched.once = timer if isinstance(timer, OneShot) else None
         watched.restartable_in = self._ballot if self._has_led else None
         self._restarted.append(watched)
-        watched.ticks = -(-(timer.duration_ms or 0) // self._tick_ms)  # rounded up
+        watched.duration_ms = timer.duration_ms or 0
+        watched.ticks = -(-watched.duration_ms // self._tick_ms)  # rounded up
         due = self._due(watched)
         # Schedule the first check, or an earlier one if the timer is armed again with a shorter duration.
         if not watched.check_at or due < watched.check_at:

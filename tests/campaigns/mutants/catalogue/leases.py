@@ -156,7 +156,7 @@ LEASES = (
     Mutant(
         name="final-reply-with-the-ttl-of-a-former-lease",
         at="core.replica.timers:Timers.recheck",
-        old="and watched.ticks * self._tick_ms == duration_ms",
+        old="and watched.duration_ms == duration_ms",
         new="",
         rule="a lease is never early",
         why="a client gets the TTL of a lease that a shorter one with the same ID has replaced",

@@ -363,3 +363,13 @@ def test_timers_that_are_due_together_expire_in_the_order_in_which_they_were_set
     for number in numbers:
         machine.arm_once(number, 0, 500)
     assert [timeout.timer for _, timeout in expiries(timers, machine, 10)] == numbers
+
+
+def test_a_relay_with_another_tick_confirms_the_leaders_restart():
+    leader, relay = Timers(Ticks(), 30), Timers(Ticks(), 25)
+    at_leader, at_relay = Machine(), Machine()
+    leader.note_leader(MINE, True, at_leader)
+    for machine in (at_leader, at_relay):
+        machine.arm(7, 10_000)
+    leader.note_leader(MINE, True, at_leader)
+    assert relay.recheck([7], [leader.restart(7, MINE)], at_relay) == [10_000]
