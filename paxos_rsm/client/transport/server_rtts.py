@@ -35,6 +35,8 @@ class _Route:
         """Whether the server has failed since the last sample. It may come back at another location."""
         self.cluster_id: int | None = None
         """The server's cluster, if it has passed a survey and has not failed since."""
+        self.is_lagging = False
+        """Whether the server lagged at its last survey. It answers pings quickly, but not writes."""
         self.survey_at = 0.0
         self.retry_s = RETRY_S
 
@@ -84,12 +86,13 @@ class ServerRtts:
         """Makes a cancelled survey due again. Another stream may need it to leave that server."""
         self._routes[endpoint].survey_at = 0.0
 
-    def passed(self, endpoint: str, cluster_id: int, now: float) -> None:
+    def passed(self, endpoint: str, cluster_id: int, now: float, *, is_lagging: bool = False) -> None:
         """Records that a survey found the server ready, and schedules the next survey."""
         route = self._routes[endpoint]
         if route.cluster_id is not None:
             route.retry_s = RETRY_S  # it has worked since the previous survey
-        route.cluster_id, route.survey_at = cluster_id, now + SURVEY_S
+        route.cluster_id, route.is_lagging = cluster_id, is_lagging
+        route.survey_at = now + (RETRY_S_MAX if is_lagging else SURVEY_S)
 
     def failed(self, endpoint: str, now: float) -> None:
         """Records that a survey has failed or a stream has left the server. Schedules a retry with back-off."""
@@ -106,7 +109,7 @@ class ServerRtts:
         round_trips = {
             endpoint: min(route.samples)
             for endpoint in endpoints
-            if (route := self._routes[endpoint]).cluster_id == here.cluster_id
+            if (route := self._routes[endpoint]).cluster_id == here.cluster_id and not route.is_lagging
         }
         least_s = min(round_trips.values(), default=0.0)
         for endpoint, round_trip_s in round_trips.items():

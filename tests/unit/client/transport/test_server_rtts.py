@@ -57,3 +57,10 @@ def test_one_election_does_not_make_the_leader_distant():
         rtts.leader_answered(after_s)
         seen.append(rtts.leader_s)
     assert seen == [0.002, 0.002, 0.002, 0.002, 0.6]
+
+
+def test_a_client_moves_away_from_a_lagging_server_but_not_to_one():
+    rtts = surveyed(a=225, b=1, c=80)
+    for endpoint in "ab":
+        rtts.passed(endpoint, 7, now=0, is_lagging=True)
+    assert rtts.nearer("a", "abc") == "c"

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections import Counter
+from random import Random
 
 import pytest
 
@@ -11,6 +12,7 @@ from paxos_rsm.client.cluster.members import STATUS
 from paxos_rsm.client.transport import survey
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning
+from paxos_rsm.lab.engine.bandwidth import Bandwidth
 from paxos_rsm.lab.engine.loop import here
 from tests.support.forms import long_only
 from tests.unit.lab.world.worlds import play
@@ -249,5 +251,28 @@ def test_the_wait_for_the_next_keep_alive_does_not_count_as_rtt():
             stream.ring.rtts.failed(stream.ring.current, world.now)  # the next sample stands alone
             await until(world, lambda: not stream.ring.failures, 3)
             assert not stream.ring.rtts.is_far(stream.ring.current)
+
+    play(story)
+
+
+@pytest.mark.slow
+def test_a_client_returns_to_a_near_server_only_when_it_has_caught_up(moves):
+    async def story(world):
+        cluster = await world.cluster()
+        leader = cluster[await cluster.wait_for_leader()]
+        near, other = (each for each in cluster if each is not leader)
+        set_rtts(world, here().machine, {leader: 0.02, other: 0.02})
+        link = Bandwidth(50_000)
+        for sender in (leader, other):
+            world.network.limits[sender.machine, near.machine] = link
+        clients = (cluster.client(timeout_s=30) for _ in range(99))
+        async with next(kv for kv in clients if server_of(cluster, kv._session) is near) as kv:
+            # The near server needs at least 16 s for these values.
+            await asyncio.gather(*(kv.put("k", Random(n).randbytes(50_000)) for n in range(16)))
+            assert server_of(cluster, kv._session) is not near
+            await world.sleep(5)
+            assert not [each for each in moves() if "nearer" in each]
+            link.bytes_per_s = 1e9
+            await until(world, lambda: server_of(cluster, kv._session) is near, 15)
 
     play(story)
