@@ -81,6 +81,7 @@ async def test_contenders_of_the_client_and_of_the_server_exclude_each_other(sta
         )
     assert len(tokens) == 16
     assert tokens == sorted(tokens)
+    await settle()  # until the server has noticed that the client is closed
     assert (keys(stage), watched(stage)) == ([], [])
 
 

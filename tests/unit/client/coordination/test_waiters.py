@@ -35,14 +35,14 @@ async def test_hand_overs_share_one_watch_and_read_nothing(kv, stage, monkeypatc
         lock = kv.semaphore("l", 2) if kind == "semaphore" else kv.lock("l")
         for _ in range(5):
             async with kv.read_write_lock("l").read() if kind == "readers" and number else lock:
-                pass
+                await kv.put("work", "")
 
     await kv.put("l/1", "no place")  # below the name, but not a queue entry
     created = Mock(side_effect=Subscription.create_request)
     monkeypatch.setattr(Subscription, "create_request", lambda *both: created(*both))
     stage.node.read = None  # any read would now fail
     await asyncio.gather(*map(contend, range(4)))
-    assert created.call_count == 1
+    assert created.call_count == (2 if kind == "readers" else 1)  # readers and writers wait separately
     await until(lambda: not watched(stage))
 
 
