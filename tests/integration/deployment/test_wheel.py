@@ -92,7 +92,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         reader.read("README.md")
         assert reader.printed.startswith("OK\ngreeting\nhello\nslot  ballot  entry\n")
         assert "put greeting (5 bytes)" in reader.printed
-        assert reader.printed.endswith("\nblue\nlocked\ndone\n")
+        assert reader.printed.endswith("\nblue\nlocked\ndone\nticket 1 for alice\n")
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
