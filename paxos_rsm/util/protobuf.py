@@ -1,8 +1,7 @@
 """Differences between protobuf's C extension and its pure-Python implementation, which pip installs on Alpine."""
 
-from google.protobuf.internal import (
-    api_implementation,
-)  # protobuf has no other way to name its implementation
+# protobuf has no public way to name its implementation.
+from google.protobuf.internal import api_implementation
 from google.protobuf.message import DecodeError
 
 DECODE_ERRORS = (DecodeError, UnicodeDecodeError)

@@ -73,6 +73,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
         "os",
         "os.forks",
         "os.process",
+        "protobuf",
         "structs",
         "text_files",
         "varint",
