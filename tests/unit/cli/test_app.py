@@ -128,7 +128,8 @@ def test_without_its_libraries_it_says_what_to_install(monkeypatch, capsys):
             with pytest.raises(SystemExit) as ended:
                 main()
         assert ended.value.code == 1
-        expected = f"Error: the command line needs {module}, which is not installed: install paxos-rsm with its dependencies\n"
+        remedy = "install paxos-rsm with its dependencies"
+        expected = f"Error: the command line needs {module}, which is not installed: {remedy}\n"
         assert capsys.readouterr() == ("", expected)
 
 
