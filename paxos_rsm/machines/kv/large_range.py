@@ -70,7 +70,8 @@ class LargeRange:
         """Sorts each batch, yielding an empty one as a pause. Then yields the merged batches up to the limit."""
         command = self.command
         order, is_descending = sort_key_of(command), command.sort_order == SortOrder.DESCEND
-        left, runs, passed = first_keys(command) or self.count, [], 0
+        left, passed = first_keys(command) or self.count, 0
+        runs: list[list[KeyVersion]] = []
         for batch in self.batches:
             del batch[left:]
             left -= len(batch)
