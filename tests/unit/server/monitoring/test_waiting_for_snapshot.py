@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from paxos_rsm.server.monitoring.busiest import EVERY, SAMPLES_MIN
 from tests.stage import simulated, staged_cluster, until
 from tests.support.lost_snapshots import without_snapshots
 
@@ -12,7 +13,8 @@ pytestmark = [simulated, pytest.mark.slow]
 
 async def test_keys_and_clients_are_omitted_until_the_snapshot_has_arrived():
     async with staged_cluster() as stages, stages[0].client() as kv:
-        await asyncio.gather(*(kv.put("secret", "v") for _ in range(500)))
+        enough_for_any_sampling = 2 * EVERY * SAMPLES_MIN
+        await asyncio.gather(*(kv.put("secret", "v") for _ in range(enough_for_any_sampling)))
         async with without_snapshots(stages[2]) as waiting:
             await asyncio.sleep(2)
             overview = await waiting.call("Admin/Overview")
