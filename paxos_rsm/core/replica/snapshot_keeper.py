@@ -215,7 +215,8 @@ class SnapshotKeeper:
             self._needed_slot = max(self._needed_slot, lost_slot)
             self._retry_at = 0
             replica.snapshot_policy.lost(newest)
-        if self._can_save() and replica.node.ticks.now >= self._retry_at:
+        # The back-off delays only a new attempt. A running one may be the replacement that another check has begun.
+        if self._can_save() and (self.taking or replica.node.ticks.now >= self._retry_at):
             self.saving += 1
             outcome = await _Pause(self.take)
             if self._can_save() and not isinstance(outcome, DiskFull):
