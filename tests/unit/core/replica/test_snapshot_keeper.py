@@ -7,6 +7,7 @@
 import asyncio
 import errno
 import os
+from collections import deque
 
 import pytest
 
@@ -19,7 +20,7 @@ from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.snapshot_keeper import newest_valid_snapshot
 from paxos_rsm.core.replica.transfer import DropSnapshots, FinishFetch, ReadPart
-from paxos_rsm.errors import LogIOError, Unavailable
+from paxos_rsm.errors import LogIOError, SnapshotDamaged, Unavailable
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.sessions import SessionMachine
 from tests.stage import Stage, simulated, staged, staged_cluster, until
@@ -293,6 +294,42 @@ async def test_without_space_there_is_no_snapshot_and_the_server_goes_on():
         await until(lambda: stage.loop.snapshots._retry_at > 0)
         await write(stage.loop, 5)
         assert stage.replica.status().compacted_slot == 0
+
+
+@simulated
+async def test_a_second_check_waits_for_the_repair_of_snapshots_that_were_deleted_during_a_write(monkeypatch):
+    async with staged(Journal()) as stage:
+        keeper, work, newest_after_checks = stage.loop.snapshots, deque(), []
+        await write(stage.loop, 3)
+        await take_snapshot(stage.loop)
+        await write(stage.loop, 3)
+
+        def check():
+            keeper.check_files(lambda: newest_after_checks.append(stage.loop.replica.transfer.newest))
+
+        def work_until(condition):
+            while not condition():
+                operation, done = work.popleft()
+                try:
+                    result = operation()
+                except SnapshotDamaged as error:
+                    done(None, error)
+                else:
+                    done(result)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(keeper._host, "work_on_files", lambda *job: work.append(job))
+            outcomes = []
+            keeper.take(outcomes.append)
+            work_until(lambda: len(stage.host.files.names(SNAPSHOTS)) == 2)
+            stage.host.files.delete(SNAPSHOTS)
+            check()
+            work_until(lambda: outcomes)
+            check()
+            work_until(lambda: not work)
+
+        assert isinstance(outcomes[0], SnapshotDamaged)
+        assert newest_after_checks == [stage.replica.state.applied_slot] * 2
 
 
 @simulated
