@@ -1,4 +1,4 @@
-"""A cluster that has used the features of this version goes back to 0.4.0, one server at a time and under load."""
+"""A cluster that has used the features of this version goes back to 0.5.0 or 0.4.0, server by server, under load."""
 
 import asyncio
 import json
@@ -91,7 +91,7 @@ def logged_rules(cluster):
     return set(re.findall(r"protocol_level=\d+|class=Shop number=\d+", "".join(cluster.logs().values())))
 
 
-@pytest.mark.parametrize("release", ["d85793ef"])
+@pytest.mark.parametrize("release", ["d85793ef", "cd7ce9d9"])
 @pytest.mark.parametrize("is_upgraded", [True, False], ids=["upgraded", "new"])
 def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):
     def start(package):
@@ -132,7 +132,7 @@ def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):
             use_features(cluster, kv, shop, "log")
             assert all(status_now(server).snapshot_slot for server in cluster)
 
-            first.kill()  # 0.4.0 reads this version's snapshot, and replays the log after it
+            first.kill()  # the release reads this version's snapshot, and replays the log after it
             start(older)
             lead(first)
             second.terminate()
@@ -156,3 +156,44 @@ def test_a_cluster_goes_back(new_cluster, older, tmp_path, is_upgraded):
     eventually(lambda: same_state(cluster), "equal states")
     assert logged_rules(cluster) == rules
     assert not re.findall("different digest|quarantin", "".join(cluster.logs().values()))
+
+
+def adder(endpoints):
+    async def work(load):
+        async with AsyncClient(endpoints, timeout_s=DEADLINE_S) as client:
+            while not load.stopping:
+                await load.note("totals", int(await client.submit(b"1")))
+
+    return work
+
+
+@pytest.mark.parametrize("release", ["cd7ce9d9"])
+@pytest.mark.parametrize("machine", ["Tally", "SecondTally"], ids=["plain", "versioned"])
+def test_a_raw_machine_is_upgraded_and_goes_back(new_cluster, older, machine):
+    def restart_each_from(path):
+        """The first server replays the other release's log, and the rest load its snapshots. Each leads once."""
+        for server in cluster:
+            if server.name == "n1":
+                server.kill()
+            else:
+                assert server.terminate(DEADLINE_S) == 0
+            load.wait_for(3)
+            run_from(server, path)
+            cluster.start(timeout_s=DEADLINE_S)
+            make_leader(client, server)
+            load.wait_for(10)
+
+    release_path = f"{older}{os.pathsep}{ROOT}"
+    cluster = new_cluster(machine=f"tests.support.tallies:{machine}")
+    for server in cluster:
+        run_from(server, release_path)
+    cluster.start(timeout_s=DEADLINE_S)
+    with client_at(*cluster.endpoints) as client:
+        with Load(*[adder(cluster.endpoints)] * 3, pause_s=0.05) as load:
+            load.wait_for(10)
+            restart_each_from(ROOT)
+            assert not any(map(is_older, cluster))
+            restart_each_from(release_path)
+            assert all(map(is_older, cluster))
+        check_count(int(client.query(b"")), load.of("totals"))
+    eventually(lambda: same_state(cluster), "equal states")
