@@ -6,7 +6,8 @@ called by one thread only, so its ``load`` blocks the server.
 
 A snapshot is checked and durable before the log records that it may start later, and then drops slots. So a crash
 leaves one state and a log that continues it (rule 7). If another program deletes the snapshot, the keeper takes a new
-one, and the server's votes wait for it (:meth:`SnapshotKeeper.check_files`).
+one, and the server's votes wait for it (:meth:`SnapshotKeeper.check_files`). If that snapshot fails, the server votes
+again, and a later check retries.
 """
 
 import logging
@@ -90,6 +91,8 @@ class SnapshotKeeper:
         self._fetch: SnapshotFetch | None = None
         self._retry_at = 0
         """The tick until which no snapshot is taken, because the last one could not be written."""
+        self._was_deleted = False
+        """Whether that snapshot failed only because its file was deleted. Then a repair ignores ``_retry_at``."""
         self._until_taken: list[Callable[[Outcome], None]] = []
         """Called with the outcome of the snapshot that is being taken."""
         self._needed_slot: Slot = 0
@@ -154,6 +157,7 @@ class SnapshotKeeper:
         except (DiskFull, SnapshotDamaged, MachineFailed) as error:
             outcome = error
             self._retry_at = replica.node.ticks.now + RETRY_MS // replica.settings.tick_ms
+            self._was_deleted = isinstance(error, SnapshotDamaged)
             event = "no space for a snapshot" if isinstance(error, DiskFull) else "a new snapshot is gone"
             if isinstance(error, MachineFailed):
                 event, self.failure = "the state machine cannot take a snapshot", str(error)
@@ -215,8 +219,7 @@ class SnapshotKeeper:
             self._needed_slot = max(self._needed_slot, lost_slot)
             self._retry_at = 0
             replica.snapshot_policy.lost(newest)
-        # The back-off delays only a new attempt. A running one may be the replacement that another check has begun.
-        if self._can_save() and (self.taking or replica.node.ticks.now >= self._retry_at):
+        if self._can_save() and (self._was_deleted or replica.node.ticks.now >= self._retry_at):
             self.saving += 1
             outcome = await _Pause(self.take)
             if self._can_save() and not isinstance(outcome, DiskFull):

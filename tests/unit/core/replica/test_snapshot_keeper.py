@@ -297,7 +297,8 @@ async def test_without_space_there_is_no_snapshot_and_the_server_goes_on():
 
 
 @simulated
-async def test_a_second_check_waits_for_the_repair_of_snapshots_that_were_deleted_during_a_write(monkeypatch):
+@pytest.mark.parametrize("is_deleted_twice", [False, True])
+async def test_a_deletion_during_a_snapshot_does_not_delay_the_repair(monkeypatch, is_deleted_twice):
     async with staged(Journal()) as stage:
         keeper, work, newest_after_checks = stage.loop.snapshots, deque(), []
         await write(stage.loop, 3)
@@ -325,11 +326,16 @@ async def test_a_second_check_waits_for_the_repair_of_snapshots_that_were_delete
             stage.host.files.delete(SNAPSHOTS)
             check()
             work_until(lambda: outcomes)
+            if is_deleted_twice:
+                work_until(lambda: stage.host.files.paths(SNAPSHOTS))
+                stage.host.files.delete(SNAPSHOTS)
+                work_until(lambda: not work)
             check()
             work_until(lambda: not work)
 
         assert isinstance(outcomes[0], SnapshotDamaged)
-        assert newest_after_checks == [stage.replica.state.applied_slot] * 2
+        slot = stage.replica.state.applied_slot
+        assert newest_after_checks == [0 if is_deleted_twice else slot, slot]
 
 
 @simulated
