@@ -13,7 +13,7 @@ from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.kinds import MachineKind, describe_kind
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor, version_of
-from paxos_rsm.server.bootstrap.machine_code import NAME, recorded_raw_class
+from paxos_rsm.server.bootstrap.machine_code import NAME, MachineCode, recorded_raw_class
 
 log = logging.getLogger(__name__)
 
@@ -54,15 +54,19 @@ def check_start(directory: DataDirectory, machine: StateMachine) -> None:
 def check_rescue(directory: DataDirectory, machine: StateMachine) -> None:
     """Like :func:`check_start`, but a raw class must also have its recorded name, because a rescue deletes the log.
 
-    The module may differ: a program that embeds its server may have defined the class in ``__main__``.
+    The module may differ: a program that embeds its server may have defined the class in ``__main__``. After a crash,
+    the code must be unchanged too.
     """
     recorded, name = recorded_raw_class(directory), type(machine).__name__
-    if kind_of(machine) is MachineKind.RAW and recorded and recorded.rpartition(".")[2] != name:
+    is_recorded_raw = kind_of(machine) is MachineKind.RAW and bool(recorded)
+    if is_recorded_raw and recorded.rpartition(".")[2] != name:
         raise ConfigError(
             f"the state machine {recorded} wrote {directory.path}, but --machine names {name}. Correct --machine. "
             f"If the class was only renamed, delete {directory.path}/{NAME}"
         )
     check_start(directory, machine)
+    if is_recorded_raw:
+        MachineCode(directory, directory.files, [machine]).check_as(recorded)
 
 
 def record_kind(directory: DataDirectory, machine: StateMachine) -> None:

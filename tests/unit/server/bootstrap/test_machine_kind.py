@@ -4,6 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import permutations
+from random import Random
 
 import pytest
 
@@ -12,6 +13,7 @@ from examples.inventory import Inventory
 from paxos_rsm.core.datadir.identity import read_identity, write_identity
 from paxos_rsm.errors import ConfigError, MachineFailed, RefusedByCluster
 from paxos_rsm.machines.base import VERSION, Timeout
+from paxos_rsm.server.bootstrap.forcing import Survivor
 from tests.stage import Stage, settle, simulated, staged, staged_cluster
 from tests.support.tallies import SecondTally, Tally, TimedTally
 
@@ -70,6 +72,44 @@ async def test_the_kind_survives_the_documented_repair_and_allows_another_name()
         await check_refused(stage, store(), ConfigError, "--machine")
         async with restarted(stage, Counter()) as again:
             assert await again.server.query(b"") == b"5"
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_the_machine_of_a_failed_server_never_applies_the_log_twice(has_snapshot):
+    async with staged(Tally()) as stage:
+        if has_snapshot:
+            await stage.replica.admin.take_snapshot()
+        await stage.server.submit(b"5")
+        await stop_without_snapshot(stage)
+        if not has_snapshot:
+            await check_refused(stage, stage.machine, ConfigError, "new instance")
+        async with restarted(stage, stage.machine if has_snapshot else Tally()) as again:
+            assert await again.server.query(b"") == b"5"
+
+
+@pytest.mark.parametrize("module", [Tally.__module__, "moved"])
+async def test_a_rescue_after_a_crash_refuses_changed_code_before_the_replay(module):
+    def tally(**methods):
+        return type("Tally", (Tally,), {"__module__": module, **methods})()
+
+    async with staged(Tally()) as stage:
+        await stage.server.submit(b"5")
+        await stop_without_snapshot(stage)
+        with Survivor(stage.config, stage.host.files, Random(1).getrandbits) as survivor:
+            with pytest.raises(ConfigError, match=r"Tally\.apply"):
+                survivor.force(tally(apply=lambda self, command, at: b""))
+            survivor.force(unchanged := tally())
+        assert unchanged.total == 5
+
+
+async def test_a_rescue_accepts_a_subclass_that_supplies_the_arguments():
+    subclass = type("Counter", (Counter,), {"__init__": lambda self: Counter.__init__(self)})
+    async with staged(Counter()) as stage:
+        await stage.server.submit(b"5")
+        await stop_without_snapshot(stage)
+        with Survivor(stage.config, stage.host.files, Random(1).getrandbits) as survivor:
+            survivor.force(rescued := subclass())
+        assert rescued.total == 5
 
 
 async def test_an_old_directory_without_a_snapshot_believes_its_record_of_the_code():
