@@ -15,7 +15,7 @@ from paxos_rsm import cli
 from paxos_rsm.cli import connect
 from paxos_rsm.lab.engine.loop import CURRENT, Process
 from paxos_rsm.testing import PortHolder
-from tests.stage import staged_cluster
+from tests.stage import settle, staged_cluster
 from tests.unit.cli.fake_client import FakeClient
 from tests.unit.client.taps import Tap
 
@@ -35,6 +35,7 @@ def start(simulated_loop, monkeypatch):
 
     def start(size, **options):
         stages = asyncio.run(stack.enter_async_context(staged_cluster(size, **options)))
+        asyncio.run(settle())  # the log grows once more when it records the decided slot
         for stage in stages:
             stage.tap = Tap(stage.server)
             asyncio.run(stage.tap.take_over(stage.server))

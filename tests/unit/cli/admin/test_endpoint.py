@@ -81,7 +81,6 @@ def test_health_without_a_leader_or_a_server(members, nobody):
 
 def test_status_prints_what_the_server_reports_in_each_format(members):
     line = ("endpoint", "status", "--endpoints", members[0].endpoint)
-    asyncio.run(asyncio.sleep(1))  # the log grows once more when it records the decided slot
     reported = asyncio.run(members[0].call("Maintenance/Status"))
     term, slot = reported.raftTerm, reported.raftIndex
 
