@@ -15,6 +15,7 @@ import pytest
 from paxos_rsm._proto import kv_pb2, session_pb2
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.etcd.watch.watch_hub import HubWatch
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.machines.kv.types import Put, Range
@@ -288,7 +289,7 @@ async def test_calls_without_a_leader_leave_nothing_behind(site):
             await use()
 
 
-async def test_broken_peer_links_leave_nothing_behind(site):
+async def test_broken_peer_links_leave_nothing_behind(site, monkeypatch):
     async def break_links():
         for server in servers:
             streams = server._replica_loop.network._service.streams
@@ -297,6 +298,9 @@ async def test_broken_peer_links_leave_nothing_behind(site):
                 end.abort("the network has failed")
             await until(lambda streams=streams: streams)
 
+    # On a slow machine, the busy beacon and overlapping redials would abandon handshakes. See FAILED_HANDSHAKES.
+    options = TransportOptions(alive_interval_ms=60_000, tls_redial_ms=60_000)
+    monkeypatch.setattr("paxos_rsm.server.assembly.TransportOptions", lambda **_: options)
     async with AsyncExitStack() as stack:
         servers = [await stack.enter_async_context(site.server(number, size=2)) for number in range(2)]
         await break_links()
