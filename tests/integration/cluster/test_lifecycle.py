@@ -106,9 +106,15 @@ def add_member(life):
 
 
 def replace_member(life):
+    def is_replaced():
+        """The leader refuses until it has noticed that the member is down."""
+        done = ask(life.cluster, "member", "replace", "n2", *PATIENT)
+        assert done.returncode == 0 or b"is running" in done.stderr, done.stderr
+        return done.returncode == 0
+
     life.cluster["n2"].kill()
     life.cluster["n2"].wipe()
-    life.run("member replace n2")
+    eventually(is_replaced, "replacement")
     life.start_all()
 
 
