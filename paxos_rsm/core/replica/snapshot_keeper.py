@@ -92,7 +92,7 @@ class SnapshotKeeper:
         self._retry_at = 0
         """The tick until which no snapshot is taken, because the last one could not be written."""
         self._was_deleted = False
-        """Whether that snapshot failed only because its file was deleted. Then a repair ignores ``_retry_at``."""
+        """Whether a deleted file caused the last snapshot failure. If so, a repair skips the back-off."""
         self._until_taken: list[Callable[[Outcome], None]] = []
         """Called with the outcome of the snapshot that is being taken."""
         self._needed_slot: Slot = 0
