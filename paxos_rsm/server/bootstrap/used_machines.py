@@ -1,4 +1,4 @@
-"""Keeps a program that restarts its failed embedded server from applying the log twice to one machine."""
+"""Keeps a program that passes one machine to several embedded servers from applying a log to it twice."""
 
 from contextlib import suppress
 from weakref import WeakValueDictionary
@@ -6,19 +6,30 @@ from weakref import WeakValueDictionary
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
 
-_unsaved: WeakValueDictionary[int, object] = WeakValueDictionary()
-"""Machines whose server stopped without a final snapshot. The key is ``id()``, because they may be unhashable."""
+_claimed: WeakValueDictionary[int, object] = WeakValueDictionary()
+"""Machines that a server runs or has changed. The key is ``id()``, because they may be unhashable."""
 
 
-def note_unsaved(machine: object) -> None:
-    with suppress(TypeError):  # a class with __slots__ may have no weak references
-        _unsaved[id(machine)] = machine
+class MachineClaim:
+    """One server's claim to the machine or replicated object that the program has passed to it, if any."""
 
+    def __init__(self, machine: object) -> None:
+        self._machine = machine
+        self._is_first = False
 
-def check_unused(directory: DataDirectory, machine: object) -> None:
-    """Raises ConfigError if the machine has a failed server's state, and no snapshot or backup will replace it."""
-    if id(machine) in _unsaved and not (directory.snapshots.newest() or directory.identity.restored_from):
-        raise ConfigError(
-            f"this {type(machine).__name__} still has the state of a failed server, so it would apply the log twice. "
-            "Pass a new instance to each Server"
-        )
+    def take(self, directory: DataDirectory) -> None:
+        """Raises ConfigError if another server has used the machine, and no snapshot will replace its state."""
+        if id(self._machine) not in _claimed:
+            with suppress(TypeError):  # None and some classes with __slots__ have no weak references
+                _claimed[id(self._machine)] = self._machine
+                self._is_first = True
+        elif not (directory.snapshots.newest() or directory.identity.restored_from):
+            raise ConfigError(
+                f"another Server has used this {type(self._machine).__name__}, so its state would be wrong. "
+                "Pass a new instance to each Server"
+            )
+
+    def withdraw(self) -> None:
+        """Lets the program retry with the same machine. Call this only if the server has applied nothing."""
+        if self._is_first:
+            del _claimed[id(self._machine)]

@@ -87,6 +87,46 @@ async def test_the_machine_of_a_failed_server_never_applies_the_log_twice(has_sn
             assert await again.server.query(b"") == b"5"
 
 
+async def test_the_object_of_a_failed_server_is_refused_too():
+    async with staged(inventory := Inventory()) as stage:
+        await stage.server.object(Inventory).call(Inventory.add, "bolt", 5)
+        await stop_without_snapshot(stage)
+        await check_refused(stage, inventory, ConfigError, "new instance")
+        async with restarted(stage, Inventory()) as again:
+            assert await again.server.object(Inventory).call(Inventory.count, "bolt") == 5
+
+
+@pytest.mark.parametrize("commands", [0, 1])
+async def test_the_machine_of_a_stopped_server_can_continue_only_in_its_directory(commands):
+    async with staged(Tally()) as stage:
+        for _ in range(commands):
+            await stage.server.submit(b"5")
+        async with restarted(stage, stage.machine) as again:
+            assert await again.server.query(b"") == b"%d" % (5 * commands)
+        with pytest.raises(ConfigError, match="new instance"):
+            async with staged(stage.machine):
+                pass
+
+
+async def test_two_running_servers_cannot_share_a_machine():
+    async with staged(Tally()) as stage:
+        for _ in range(2):  # a refusal leaves the first server's claim in place
+            with pytest.raises(ConfigError, match="new instance"):
+                async with staged(stage.machine):
+                    pass
+        await stage.server.submit(b"5")
+        assert stage.machine.total == 5
+
+
+async def test_a_refused_start_leaves_its_machine_usable():
+    tally = Tally()
+    async with staged(store()) as stage:
+        await check_refused(stage, tally, ConfigError, "machine")
+    async with staged(tally) as stage:
+        await stage.server.submit(b"5")
+        assert tally.total == 5
+
+
 @pytest.mark.parametrize("module", [Tally.__module__, "moved"])
 async def test_a_rescue_after_a_crash_refuses_changed_code_before_the_replay(module):
     def tally(**methods):
