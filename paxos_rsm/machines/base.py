@@ -16,6 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 
+from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.internal import NO_FORM as NO_FORM
 from paxos_rsm.machines.internal import NO_VERSION as NO_VERSION
 from paxos_rsm.machines.optional import (
@@ -104,6 +105,15 @@ class SimpleVersionedMachine(SimpleMachine):
     @property
     def versions(self) -> Mapping[int, int]:
         return {VERSION: self.code_version}
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Passes the slices to :meth:`load`. Raises MachineFailed if the loaded state needs newer code."""
+        super().restore(chunks)
+        if self.cluster_version > self.versions[VERSION]:
+            raise MachineFailed(
+                f"the saved state needs version {self.cluster_version} of the state machine {type(self).__qualname__}, "
+                f"but this code is version {self.versions[VERSION]}. Install the newer code"
+            )
 
     def has_read_time(self) -> bool:
         """Override this to return True if linearizable queries need a current :attr:`time_ms`.

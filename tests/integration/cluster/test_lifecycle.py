@@ -198,8 +198,13 @@ def back_up_and_restore(life):
     life.run(f"snapshot status {file}")
     life.cluster.kill()
     life.cluster = life.new_cluster(1, environment={"JOURNAL_VERSION": "2"})
-    restore(life.cluster, life.cluster["n1"], file)
-    assert "--machine" in refusal(life.cluster["n1"], *life.wrong_flags)
+    restored = life.cluster["n1"]
+    restore(life.cluster, restored, file)
+    assert "--machine" in refusal(restored, *life.wrong_flags)
+    if not life.has_store:
+        restored.environment["JOURNAL_VERSION"] = "1"
+        assert "version 2" in refusal(restored, *life.right_flags)
+        restored.environment["JOURNAL_VERSION"] = "2"
     life.start_all()
 
 

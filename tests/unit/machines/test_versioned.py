@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, SimpleVersionedMachine, Timeout
 from paxos_rsm.testing import SimulationFailed, simulate
 from tests.stage import simulated, staged, staged_cluster
@@ -43,6 +44,18 @@ def test_neither_value_decreases_and_a_snapshot_is_only_the_dump():
     for time_ms, version in ((5, 1), (9, 2), (7, 0)):
         machine.time_out([Timeout(CLOCK, time_ms), Timeout(VERSION, version)], Position(1, 0))
     assert b"".join(machine.snapshot()) == b'{"cluster_version": 2, "time_ms": 9}'
+
+
+def test_older_code_loads_a_snapshot_only_until_the_version_rises():
+    machine, older, newer = NewStamps(), Stamps(), NewStamps()
+    machine.time_out([Timeout(CLOCK, 5), Timeout(VERSION, 1)], Position(1, 0))
+    older.restore(machine.snapshot())
+    assert older.time_ms == 5
+    machine.time_out([Timeout(VERSION, 2)], Position(2, 0))
+    with pytest.raises(MachineFailed, match="version 2"):
+        older.restore(machine.snapshot())
+    newer.restore(machine.snapshot())
+    assert newer.cluster_version == 2
 
 
 @simulated
