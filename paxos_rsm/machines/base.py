@@ -112,7 +112,8 @@ class SimpleVersionedMachine(SimpleMachine):
         if self.cluster_version > self.versions[VERSION]:
             raise MachineFailed(
                 f"the saved state needs version {self.cluster_version} of the state machine {type(self).__qualname__}, "
-                f"but this code is version {self.versions[VERSION]}. Install the newer code"
+                f"but this code is version {self.versions[VERSION]}. Install the newer code, and delete the file "
+                "`machine` in the data directory, if there is one"
             )
 
     def has_read_time(self) -> bool:

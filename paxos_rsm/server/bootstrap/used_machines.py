@@ -6,8 +6,9 @@ from weakref import WeakValueDictionary
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
 
-_claimed: WeakValueDictionary[int, object] = WeakValueDictionary()
-"""Machines that a server runs or has changed. The key is ``id()``, because they may be unhashable."""
+# The keys are ``id()``, because machines may be unhashable.
+_running: WeakValueDictionary[int, object] = WeakValueDictionary()
+_changed: WeakValueDictionary[int, object] = WeakValueDictionary()
 
 
 class MachineClaim:
@@ -15,21 +16,25 @@ class MachineClaim:
 
     def __init__(self, machine: object) -> None:
         self._machine = machine
-        self._is_first = False
+        self._is_taken = False
 
     def take(self, directory: DataDirectory) -> None:
-        """Raises ConfigError if another server has used the machine, and no snapshot will replace its state."""
-        if id(self._machine) not in _claimed:
-            with suppress(TypeError):  # None and some classes with __slots__ have no weak references
-                _claimed[id(self._machine)] = self._machine
-                self._is_first = True
-        elif not (directory.snapshots.newest() or directory.identity.restored_from):
+        """Raises ConfigError if another server runs the machine, or has left a state that no snapshot will replace."""
+        key = id(self._machine)
+        if key in _running or (
+            key in _changed and not (directory.snapshots.newest() or directory.identity.restored_from)
+        ):
             raise ConfigError(
                 f"another Server has used this {type(self._machine).__name__}, so its state would be wrong. "
                 "Pass a new instance to each Server"
             )
+        with suppress(TypeError):  # None and some classes with __slots__ have no weak references
+            _running[key] = self._machine
+            self._is_taken = True
 
-    def withdraw(self) -> None:
-        """Lets the program retry with the same machine. Call this only if the server has applied nothing."""
-        if self._is_first:
-            del _claimed[id(self._machine)]
+    def release(self, *, has_changed: bool) -> None:
+        """Ends the claim. If the server has not changed the machine, the program can retry with it."""
+        if self._is_taken:
+            del _running[id(self._machine)]
+            if has_changed:
+                _changed[id(self._machine)] = self._machine

@@ -108,14 +108,16 @@ async def test_the_machine_of_a_stopped_server_can_continue_only_in_its_director
                 pass
 
 
-async def test_two_running_servers_cannot_share_a_machine():
-    async with staged(Tally()) as stage:
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_two_running_servers_cannot_share_a_machine(has_snapshot):
+    async with staged_cluster(3, Tally) as (first, second, _):
+        await first.server.submit(b"5")
+        if not has_snapshot:
+            await stop_without_snapshot(second)
         for _ in range(2):  # a refusal leaves the first server's claim in place
-            with pytest.raises(ConfigError, match="new instance"):
-                async with staged(stage.machine):
-                    pass
-        await stage.server.submit(b"5")
-        assert stage.machine.total == 5
+            await check_refused(second, first.machine, ConfigError, "new instance")
+        await first.server.submit(b"5")
+        assert first.machine.total == 10
 
 
 async def test_a_refused_start_leaves_its_machine_usable():
