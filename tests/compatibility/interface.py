@@ -183,7 +183,7 @@ def commands(command: click.Command, path: str, parent: click.Context | None = N
     yield path
     for each in command.params:
         if isinstance(each, click.Argument):
-            yield f"{path} {each.make_metavar(context).strip('[].')}"
+            yield f"{path} {each.get_usage_pieces(context)[0].strip('[].')}"
         elif isinstance(each, click.Option) and not each.hidden:
             yield from flags(each, path, context)
     if isinstance(command, click.Group):
