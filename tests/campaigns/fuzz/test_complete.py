@@ -60,6 +60,7 @@ NOT_FROM_OUTSIDE = {
     "core.replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
     "core.replica.founding:_restore": "passes on the result of read_slices",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
+    "machines.base:SimpleVersionedMachine.restore": "calls SimpleMachine.restore, and compares two versions",
     "machines.required:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
     "machines.kv.machine:CommandCodec.decode_checked": "a Protocol",
