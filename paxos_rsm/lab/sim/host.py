@@ -44,6 +44,8 @@ class Host:
         self.knows_diverged = False
         """Whether the server has found out that its state is wrong. Then it must not answer reads."""
         self.armed: int | None = None
+        self.restarts_once = False
+        """Set when the faults end, because the disk may have a failure that the process has yet to notice."""
         self.exposure: Exposure | None = None
         """Set from a deletion of files until the server has rewritten them."""
         self.has_retired = False

@@ -119,6 +119,7 @@ class SimNemesis(Copies):
             server.lazy = 0.0
             server.loses_workers = False
             server.disarm()
+            server.restarts_once = server.up
             if server.is_old:
                 server.is_old = False  # upgrade and restart it
                 server.kill()

@@ -297,6 +297,9 @@ class SimServer(Host):
     def _stop(self, error: BaseException) -> None:
         """Ends the process after an error. If no fault explains the error, the run fails."""
         config = self._oracle.configuration
+        if self.restarts_once and isinstance(error, PowerLost | LogIOError | DiskFull):
+            self.restarts_once = False
+            self.env.schedule(1, self.boot)
         if isinstance(error, PowerLost):
             self.crash()
         elif isinstance(error, LogIOError | DiskFull):
