@@ -108,6 +108,22 @@ class TestDisks:
         server.boot()
         wait_for_whole(simulation)
 
+    @pytest.mark.slow
+    @pytest.mark.parametrize("fault", ["sync error", "power loss"])
+    def test_a_server_runs_again_if_it_notices_a_failure_after_the_faults_have_ended(self, fault):
+        for steps in range(24):
+            simulation, server = busy_follower()
+            if fault == "sync error":
+                server.disk.fail_next_sync()
+            else:
+                server.files.power_off_after(0)
+            server.feed(server.snapshots.take)
+            for _ in range(steps):
+                simulation.env.step()
+            simulation.nemesis.heal()
+            play(simulation, 2)
+            assert server.up, steps
+
     def test_a_full_disk_stops_the_server_until_there_is_space(self):
         simulation, server = busy_follower(segment_bytes=16 << 10)
         server.files.capacity_bytes = server.files.used_bytes
