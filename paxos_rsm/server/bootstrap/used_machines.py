@@ -18,19 +18,20 @@ class MachineClaim:
         self._machine = machine
         self._is_taken = False
 
-    def take(self, directory: DataDirectory) -> None:
-        """Raises ConfigError if another server runs the machine, or has left a state that no snapshot will replace."""
-        key = id(self._machine)
-        if key in _running or (
-            key in _changed and not (directory.snapshots.newest() or directory.identity.restored_from)
-        ):
-            raise ConfigError(
-                f"another Server has used this {type(self._machine).__name__}, so its state would be wrong. "
-                "Pass a new instance to each Server"
-            )
+    def take(self) -> None:
+        """Raises ConfigError if another server runs the machine. Must precede the wrapping, which alters an object."""
+        if id(self._machine) in _running:
+            self._refuse()
         with suppress(TypeError):  # None and some classes with __slots__ have no weak references
-            _running[key] = self._machine
+            _running[id(self._machine)] = self._machine
             self._is_taken = True
+
+    def check_state(self, directory: DataDirectory) -> None:
+        """Raises ConfigError if an earlier server has left a state in the machine that no snapshot will replace."""
+        if id(self._machine) in _changed and not (
+            directory.snapshots.newest() or directory.identity.restored_from
+        ):
+            self._refuse()
 
     def release(self, *, has_changed: bool) -> None:
         """Ends the claim. If the server has not changed the machine, the program can retry with it."""
@@ -38,3 +39,9 @@ class MachineClaim:
             del _running[id(self._machine)]
             if has_changed:
                 _changed[id(self._machine)] = self._machine
+
+    def _refuse(self) -> None:
+        raise ConfigError(
+            f"another Server has used this {type(self._machine).__name__}, so its state would be wrong. "
+            "Pass a new instance to each Server"
+        )

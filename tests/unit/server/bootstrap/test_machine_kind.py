@@ -120,6 +120,15 @@ async def test_two_running_servers_cannot_share_a_machine(has_snapshot):
         assert first.machine.total == 10
 
 
+async def test_a_refused_server_does_not_alter_the_object_of_a_running_one():
+    shops = [Inventory() for _ in range(3)]
+    async with staged_cluster(3, iter(shops).__next__) as (first, second, third), first.client() as client:
+        await client.object(Inventory).call(Inventory.add, "bolt", 1)
+        await settle()
+        await check_refused(second, shops[0], ConfigError, "new instance")
+        assert first.machine.running_digest() == third.machine.running_digest()
+
+
 async def test_a_refused_start_leaves_its_machine_usable():
     tally = Tally()
     async with staged(store()) as stage:
