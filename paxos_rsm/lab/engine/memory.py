@@ -82,6 +82,8 @@ class MemoryFiles:
         self.counts: Counter[str] = Counter()
         self.epoch = 0
         """Number of processes that have ended. Handles and locks of an earlier epoch are stale."""
+        self.has_failed = False
+        """Whether the current process has met a power failure, a planned error or a full disk."""
         self._names: dict[str, _Inode] = {"/": _Inode(is_directory=True)}
         self._durable_names = dict(self._names)
         self._changes: dict[str, list[_NameChange]] = {}
@@ -99,6 +101,7 @@ class MemoryFiles:
         self._require_directory(_parent(path))
         used = sum(len(inode.cached) for name, inode in self._names.items() if name != path)
         if self.capacity_bytes is not None and used + size > self.capacity_bytes:
+            self.has_failed = True
             raise _os_error(errno.ENOSPC, path)
         inode = _Inode(cached=bytearray(size))
         self._change(_parent(path), ((path, inode),))
@@ -161,6 +164,7 @@ class MemoryFiles:
     def kill(self) -> None:
         """Ends the process. Written data stays in the page cache, so this proves nothing about syncs."""
         self.epoch += 1
+        self.has_failed = False
         self._locked.clear()
 
     def crash(self, rng: Random, mode: CrashMode = CrashMode.MIXED) -> None:
@@ -258,11 +262,13 @@ class MemoryFiles:
             self._changes_left -= 1
             self._is_off = self._changes_left < 0
         if self._is_off:
+            self.has_failed = True
             raise PowerLost(f"the power went before {call}")
         self.counts[call] += 1
         for name, nth, code in self._failures:
             if name == call and nth == self.counts[call]:
                 self._failures.remove((name, nth, code))
+                self.has_failed = True
                 raise _os_error(code, call)
 
     def unlock(self, inode: _Inode) -> None:

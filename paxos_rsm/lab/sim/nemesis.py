@@ -119,7 +119,7 @@ class SimNemesis(Copies):
             server.lazy = 0.0
             server.loses_workers = False
             server.disarm()
-            server.restarts_once = server.up
+            server.restarts_once = server.up and server.files.has_failed
             if server.is_old:
                 server.is_old = False  # upgrade and restart it
                 server.kill()

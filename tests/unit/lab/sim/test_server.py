@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine import disk
 from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
 from paxos_rsm.lab.engine.memory import CrashMode
@@ -123,6 +124,13 @@ class TestDisks:
             simulation.nemesis.heal()
             play(simulation, 2)
             assert server.up, steps
+
+    def test_a_server_stays_down_after_a_disk_error_that_no_fault_explains(self):
+        simulation, server = busy_follower()
+        simulation.nemesis.heal()
+        server.call(server.loop.on_failed, LogIOError("the log is closed"))
+        play(simulation, 2)
+        assert not server.up
 
     def test_a_full_disk_stops_the_server_until_there_is_space(self):
         simulation, server = busy_follower(segment_bytes=16 << 10)
