@@ -4,6 +4,8 @@ import sys
 
 import pytest
 
+from examples.counter import Counter
+from examples.inventory import Inventory
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.bootstrap.machine_loading import check_machine, load_machine, load_store
 
@@ -79,6 +81,8 @@ def test_a_machine_passed_as_an_object_is_checked_too():
     for wrong, words in (
         (3, "the machine is no state machine: int has no apply, query"),
         (object, "no state"),
+        (Counter, "instance"),
+        (Inventory, "instance"),
     ):
         with pytest.raises(ConfigError, match=words):
             check_machine(wrong, "the machine")
