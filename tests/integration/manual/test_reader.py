@@ -52,9 +52,9 @@ def test_the_tutorial_ends_with_a_state_machine(reader):
 
 
 def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
-    page = "docs/build/state-machines.md"
-    reader.read(page, begin="## From a test", end="### Start")
-    script, starts, filling, upgrade, expiring = blocks(page, begin="### Start", end="### Backups")
+    page = "docs/build/sqlite.md"
+    reader.read(page, end="## Start")
+    script, starts, filling, upgrade, expiring = blocks(page, begin="## Start", end="## Backups")
 
     def wait_for_all():
         for port in range(reader.port, reader.port + 6, 2):
@@ -79,13 +79,16 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     output = eventually(lambda: re.match('{"rows.*', reader.type(*typed(expiring.text))), "version 2")
     assert output[0] in expiring.text
 
-    reader.read(page, begin="### Backups", end="## Embed")
+    reader.read(page, begin="## Backups")
     for member in members.values():
         stop(member)
-    program, tally = blocks(page, begin="## Embed")
+    [program] = blocks("docs/build/embedding.md")
     (reader.folder / "embedded.py").write_text(reader.here(program.text))
     assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
 
+
+def test_a_state_machine_with_a_running_digest():
+    [tally] = blocks("docs/build/state-machines.md", begin="## Rules")
     exec(tally.text, names := {})
     simulate(names["Tally"], lambda rnd: rnd.randbytes(1), seeds=1, events=200, hash_seeds=())
 
