@@ -81,7 +81,7 @@ WITHOUT_EFFECT = {
     "corrupt-check-time compact-hash-check-time experimental-initial-corrupt-check? "
     "experimental-compact-hash-check-enabled?": "servers always check their files and compare their states",
     "experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist?": (
-        "leases have no checkpoints"
+        "leases of 300 s or more always have persistent checkpoints"
     ),
     "feature-gates": "the gates control etcd's internals; servers always check their files and compare their states",
     "pre-vote? initial-election-tick-advance?": "elections always use a pre-vote and never depose a healthy leader",
