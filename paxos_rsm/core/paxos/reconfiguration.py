@@ -151,7 +151,8 @@ class Reconfiguration:
             return
         behind = self._expected_of(node) - heartbeat.decided_through
         is_close = self._proposer.leading and behind <= CLOSE_WINDOWS * self._core.settings.window_slots
-        self._close[node] = self._close.get(node, 0) + 1 if is_close and not heartbeat.disk_is_stuck else 0
+        keeps_up = not heartbeat.disk_is_stuck and heartbeat.unapplied_slots <= self._core.log.unapplied_slots
+        self._close[node] = self._close.get(node, 0) + 1 if is_close and keeps_up else 0
 
     def _expected_of(self, learner: NodeId) -> Slot:
         """Returns the slot that a learner reports if it keeps up. Its heartbeat shows the log of a round trip ago."""

@@ -70,6 +70,9 @@ FAULTS = (
     FaultKind("hand-over", "leader", "hands over to another server", (0, 0, 0.02)),
     FaultKind("diverge", "memory", "the state of one server becomes wrong", (0, 0, 0, 0.01, 0.04)),
     FaultKind("expire", "session", "ends too early", (0, 0.02, 0.1)),
+    FaultKind(
+        "slow-apply", "process", "its raw state machine takes long for each slot", (0, 0, 0, 0, 0, 0.05)
+    ),
     FaultKind("cut", "network", "a machine cannot receive, or cannot send, or both", in_programs=True),
     FaultKind("torn-frame", "connection", "breaks in the middle of a message", in_programs=True),
     FaultKind("half-open", "connection", "breaks, and the other end does not notice", in_programs=True),

@@ -38,7 +38,8 @@ FIELDS = {
     ),
     "SlotLog": Fields(
         "slots undecided max_slot decided_through released_through compacted_through unreadable marked_through "
-        "waits_for_state"
+        "waits_for_state",
+        constant="releases_on_request unapplied_slots",
     ),
     "SlotState": Fields("ballot entry decided"),
     "ConfigurationHistory": Fields("newest current forming _founders _changes"),

@@ -174,6 +174,7 @@ async def test_the_log_stays_short_under_load_by_itself():
 
 
 async def test_concurrent_requests_share_a_snapshot_and_an_unchanged_state_gets_no_new_one(loop):
+    loop.replica.snapshot_policy.wants_first_snapshot = False  # a request would join that snapshot
     await write(loop, 3)
     first, second = await asyncio.gather(take_snapshot(loop), take_snapshot(loop))
     assert first == second
@@ -274,6 +275,7 @@ async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf,
 
 
 async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(loop):
+    loop.replica.snapshot_policy.wants_first_snapshot = False  # a request would join that snapshot
     await write(loop, 3)
     before = loop.replica.machine.applied_slot
     taking = asyncio.ensure_future(take_snapshot(loop))

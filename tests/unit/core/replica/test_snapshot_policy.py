@@ -31,7 +31,7 @@ def node():
 def policy(node):
     """Has a threshold of 8 entries."""
     machine = Mock(applied_slot=100, with_effects=None)
-    return SnapshotPolicy(node, machine, Transfer(Mock(now=0), 1, 1), 8 * ENTRY_BYTES)
+    return SnapshotPolicy(node, machine, Transfer(Mock(now=0), 1, 1), 8 * ENTRY_BYTES, Mock(return_value=0))
 
 
 def entries_until_due(policy):
@@ -66,6 +66,31 @@ def test_entries_applied_during_a_snapshot_count_for_the_next(policy):
     policy.applied(ENTRY)
     policy.taken(50, size=1)
     assert policy.bytes_since_snapshot == ENTRY_BYTES
+
+
+@pytest.mark.parametrize(("duration_s", "work_s"), [(0.1, 10), (6, 60)])
+def test_work_makes_a_staggered_snapshot_due(policy, node, duration_s, work_s):
+    policy.work_s = 500
+    policy.begin()
+    policy.work_s += 1
+    policy._now.return_value = duration_s
+    policy.taken(50, size=1)
+    assert policy.work_s == 1
+
+    def verdicts(share):
+        policy.work_s = share * work_s
+        for member in range(20):
+            node.me = member
+            yield policy.is_due
+
+    assert [set(verdicts(share)) for share in (0.99, 1.15, 1.34)] == [{False}, {False, True}, {True}]
+
+
+def test_a_snapshot_by_work_waits_while_a_peer_fetches_one(policy, monkeypatch):
+    policy.work_s = 500
+    assert policy.is_due
+    monkeypatch.setattr(Transfer, "sending", True)
+    assert not policy.is_due
 
 
 def test_no_snapshot_is_due_without_a_state(policy, node):
