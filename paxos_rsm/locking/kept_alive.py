@@ -30,6 +30,7 @@ from paxos_rsm.errors import (
 )
 from paxos_rsm.util.os.forks import after_fork, this_process
 from paxos_rsm.util.os.steady_clock import steady_s
+from paxos_rsm.util.tasks import as_future, start_task
 
 T = TypeVar("T")
 
@@ -51,9 +52,9 @@ async def guarded(
     work: Awaitable[T], may_start: bool, stop: asyncio.Event, why: Callable[[], LeaseLost]
 ) -> T:
     """Awaits ``work``. Cancels it and raises ``why()`` when ``stop`` is set, or at once unless it ``may_start``."""
-    task = asyncio.ensure_future(work)
+    task = as_future(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio warns
-    stopped = asyncio.ensure_future(stop.wait())
+    stopped: asyncio.Task[Any] = start_task(stop.wait())
     try:
         if may_start:
             await asyncio.wait([task, stopped], return_when=asyncio.FIRST_COMPLETED)

@@ -21,6 +21,7 @@ from paxos_rsm.locking.queue_entries import (
     refuse_members,
     shown,
 )
+from paxos_rsm.util.tasks import as_future
 
 
 class QueueStore(Protocol):
@@ -65,7 +66,7 @@ class LockQueue:
         if len(waits) == 1:
             await waits[0]
         elif waits:
-            await _first_of([asyncio.ensure_future(each) for each in waits])
+            await _first_of([as_future(each) for each in waits])
         return bool(waits)
 
     async def is_first(self, entry: QueueEntry) -> bool:

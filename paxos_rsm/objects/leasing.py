@@ -12,6 +12,7 @@ from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.locking.kept_alive import KeptAlive
 from paxos_rsm.util.clean_up import CleanUp, result_of
 from paxos_rsm.util.os.steady_clock import steady_s
+from paxos_rsm.util.tasks import as_future
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -179,7 +180,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
 
     def _ask(self, timeout_s: float) -> "asyncio.Future[bytes]":
         """Sends one renewal."""
-        return asyncio.ensure_future(self._send(RENEW, self.id, timeout_s))
+        return as_future(self._send(RENEW, self.id, timeout_s))
 
     def _granted_s(self, answer: bytes) -> float:
         """Returns the seconds that the answer to a renewal grants, or 0 if the lease no longer exists."""

@@ -5,6 +5,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from paxos_rsm.util.tasks import start_task
+
 T = TypeVar("T")
 
 
@@ -19,7 +21,7 @@ def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *a
 
 def start_on(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> "asyncio.Future[T]":
     if loop is asyncio.get_running_loop():
-        return loop.create_task(work)
+        return start_task(work, loop=loop)
     return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
 
 

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.tasks import as_future
 
 T = TypeVar("T")
 
@@ -40,7 +41,7 @@ class CleanUp:
                 done.exception()
             then()
 
-        done = asyncio.ensure_future(work)
+        done = as_future(work)
         self._work.add(done)
         done.add_done_callback(ended)
         return done
@@ -83,7 +84,7 @@ class CleanUp:
             except Exception as failed:
                 log.info("a clean-up failed; the lease will expire: %s", failed)
 
-        done = asyncio.ensure_future(send(timeout_s))
+        done = as_future(send(timeout_s))
         self._work.add(done)
         done.add_done_callback(ended)
         return done

@@ -38,6 +38,7 @@ from paxos_rsm.locking.admission import MEMBER
 from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry, shown
 from paxos_rsm.rpc.failures import KeyNotFound
 from paxos_rsm.util.arguments import checked_wait
+from paxos_rsm.util.tasks import start_task
 
 PARTIES_MAX = 1_024
 PUTS_MAX = 32
@@ -131,7 +132,7 @@ class AsyncBarrier:
                     await self._open(key, queue)
         except (InvalidArgument, ResourceExhausted) as error:  # another party may still count this one
             refusal, deadline = error, -math.inf  # gives up at once
-        outcome = asyncio.create_task(self._outcome(key, entered.revision, restores), name="paxos_rsm party")
+        outcome = start_task(self._outcome(key, entered.revision, restores), name="paxos_rsm party")
         outcome.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio warns
         try:
             await asyncio.wait([outcome], timeout=None if deadline == math.inf else deadline - loop.time())

@@ -33,6 +33,7 @@ from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.os.forks import after_fork, reset_if_forked
 from paxos_rsm.util.os.steady_clock import steady_s
+from paxos_rsm.util.tasks import start_task
 
 E = TypeVar("E")
 
@@ -109,7 +110,7 @@ class Follower(Generic[E]):
     def _start_task(self, is_read: bool) -> None:
         """Starts the background task, whose end stops the follower. ``is_read`` skips its first read."""
         self._client.core.on_close(self.stop)
-        self._task = asyncio.create_task(self._follow(is_read), name="paxos_rsm client follower")
+        self._task = start_task(self._follow(is_read), name="paxos_rsm client follower")
         self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:

@@ -27,6 +27,7 @@ from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.locking.admission import MEMBER
 from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry, shown
+from paxos_rsm.util.tasks import start_task
 
 LEAVE_S = 1.0
 """Seconds that leaving waits for the removal of the key. The removal is queued in any case."""
@@ -129,7 +130,7 @@ class AsyncGroup:
                 await self._evict_older(revision, reach_s)
                 retries = Retries(f"keep {self._member!r} in the group {shown(self._name)}", ClientError)
                 registering = retries.until(self._stay_registered)
-                self._registrar = asyncio.create_task(registering, name="paxos_rsm client group")
+                self._registrar = start_task(registering, name="paxos_rsm client group")
         except BaseException:
             self.abandon()
             raise

@@ -24,6 +24,7 @@ from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.locking.kept_alive import LossEvent, guarded
 from paxos_rsm.util.os.forks import reset_if_forked, set_inherited
+from paxos_rsm.util.tasks import start_task
 
 T = TypeVar("T")
 ErrorFor = Callable[[ClientError | None], ClientError | None]
@@ -368,7 +369,7 @@ class HoldDriver:
                     self._end_activity = self._key.stop_waiting
                     self._key.wait()
                 case Action.CHECK:
-                    self._end_activity = asyncio.create_task(self._key.check()).cancel
+                    self._end_activity = start_task(self._key.check()).cancel
                 case Action.REMEMBER:
                     self._acquisition.note_retry(error)
                 case Action.PAUSE:

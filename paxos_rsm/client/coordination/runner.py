@@ -30,6 +30,7 @@ from paxos_rsm.locking.kept_alive import TRANSIENT
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import check_callback, is_seconds
 from paxos_rsm.util.clean_up import is_cancelled, without_stray_cancellation
+from paxos_rsm.util.tasks import start_task
 
 SLOW_STOP_S = 10.0
 """Seconds after which the log warns that ``work`` has not stopped."""
@@ -145,7 +146,7 @@ class Runner:
                 raise WrongKindOfWork(self.WRONG_KIND)
             await without_stray_cancellation(result)
 
-        task = asyncio.create_task(call(), name="paxos_rsm work")
+        task = start_task(call(), name="paxos_rsm work")
         task.add_done_callback(
             lambda _: ended(asyncio.CancelledError() if task.cancelled() else task.exception())
         )
@@ -171,7 +172,7 @@ class Runner:
         if core.closed or not core.takes_runners:
             raise Unavailable("this client is closed; make a new one")
         # A separate task, so that repeated cancellations of the caller cannot interrupt a hand-over.
-        task = self._task = asyncio.create_task(loop(self), name=f"paxos_rsm runner {self._label}")
+        task = self._task = start_task(loop(self), name=f"paxos_rsm runner {self._label}")
         core.runners.append(self)
         task.add_done_callback(self._ended)
         await asyncio.wait([task])
@@ -248,7 +249,7 @@ class Runner:
             lambda error: self._log_late(error) if outcome.done() else outcome.set_result(error),
         )
         self._running[outcome] = lock
-        lost: asyncio.Task[Any] = asyncio.create_task(lock.lost.wait())
+        lost: asyncio.Task[Any] = start_task(lock.lost.wait())
         wait = partial(asyncio.wait, [outcome, lost], return_when=asyncio.FIRST_COMPLETED)
         with suppress(asyncio.CancelledError):
             if not (await wait(timeout=interval_s))[0]:

@@ -29,6 +29,7 @@ from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import check_callback
 from paxos_rsm.util.clean_up import without_stray_cancellation
 from paxos_rsm.util.os.forks import this_process
+from paxos_rsm.util.tasks import start_task
 
 T = TypeVar("T")
 
@@ -301,7 +302,7 @@ class AsyncLiveView(_LiveMapping[T]):
 
     def _start_dispatcher(self) -> None:
         if (process := this_process()) not in self._dispatchers:
-            self._dispatchers[process] = asyncio.create_task(self._dispatch(), name="paxos_rsm client view")
+            self._dispatchers[process] = start_task(self._dispatch(), name="paxos_rsm client view")
 
     async def _dispatch(self) -> None:
         """Runs the callbacks after each change, until the view is closed."""

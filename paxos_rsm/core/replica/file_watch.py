@@ -16,6 +16,7 @@ from paxos_rsm.core.replica.snapshot_keeper import SnapshotKeeper
 from paxos_rsm.core.wal.base import LogWriter
 from paxos_rsm.core.wal.files import SMALL_DISK
 from paxos_rsm.errors import StorageError
+from paxos_rsm.util.tasks import start_task
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +57,7 @@ class FileWatch:
         directory.report_to(partial(from_thread, self.lost), partial(from_thread, self._repaired))
 
     def start(self, interval_s: float) -> None:
-        self._task = asyncio.create_task(self._run(interval_s))
+        self._task = start_task(self._run(interval_s))
 
     async def stop(self) -> None:
         """Stops after a last check, so that the next start finds all files."""
@@ -123,7 +124,7 @@ class FileWatch:
     def mark_refused_once(self, why: str) -> None:
         """Starts to record in the data directory that no server may use it again."""
         if self._marking is None:
-            self._marking = asyncio.create_task(self._mark_refused(why))
+            self._marking = start_task(self._mark_refused(why))
 
     async def _mark_refused(self, why: str) -> None:
         try:

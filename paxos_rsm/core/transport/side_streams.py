@@ -18,6 +18,7 @@ from paxos_rsm.core.transport.outbox import PeerOutbox
 from paxos_rsm.core.transport.peer_frames import encode_side_of
 from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.rpc.services import path_of
+from paxos_rsm.util.tasks import start_task
 from paxos_rsm.wire.codes import RpcError
 
 SIDE_STREAM_METHOD = path_of("Paxos/SideStream")
@@ -70,7 +71,7 @@ class SideStreams:
         is_wide = self._count_in_period(rtt_ms, sent_bytes) >= WIDE_BYTES
         if rtt_ms and is_wide and self._outbox.catch_up_bytes > BACKLOG_BYTES:
             while len(self._tasks) < SIDE_STREAMS:
-                task = asyncio.create_task(self._run(rtt_ms), name="side-stream")
+                task = start_task(self._run(rtt_ms), name="side-stream")
                 self._tasks.append(task)
                 task.add_done_callback(self._ended)
 

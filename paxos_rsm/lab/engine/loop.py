@@ -144,7 +144,7 @@ class _Handle(asyncio.Handle):
 
 
 class SimulatedLoop(base_events.BaseEventLoop):
-    is_simulated = True  # makes rpc/grpcio_channel.py refuse this loop
+    is_simulated = True  # tells lower layers that this loop has no real sockets and no eager tasks
 
     def __init__(self, random: Random) -> None:
         self.now = START_S

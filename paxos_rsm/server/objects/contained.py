@@ -40,6 +40,7 @@ from paxos_rsm.server.objects import worker
 from paxos_rsm.server.objects.garbage import YoungCollections
 from paxos_rsm.server.objects.worker import LENGTH, LOADING, LOG_RECORD, NO_JOB, WorkerProgress, message
 from paxos_rsm.util.os.memory_limit import memory_limit_bytes
+from paxos_rsm.util.tasks import start_task
 
 REMEMBERED_S = 60.0
 """Seconds during which a call that ran out of time fails at once, because its caller may retry."""
@@ -102,7 +103,7 @@ class ContainedExecutor(Executor):
         for job in jobs if self._timed_out else ():
             if self._has_timed_out(tuple(job.calls)):
                 job.stopped = self._too_slow
-        self._round = asyncio.create_task(self._run(jobs, start, done))
+        self._round = start_task(self._run(jobs, start, done))
 
     async def _run(self, jobs: list[Job], start: RoundStart, done: Callable[[list[Ran]], None]) -> None:
         try:
