@@ -22,6 +22,7 @@ from wsproto.events import CloseConnection, Event, Message, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import generate_accept_token
 
+from paxos_rsm.util.tasks import start_task
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.http1.http_connection import HttpConnection, HttpRequest
 from paxos_rsm.wire.http1.http_responses import Response, error_response
@@ -72,7 +73,7 @@ class _Websocket:
 
     async def serve(self, answer: Conversation) -> None:
         """Runs the websocket until either side ends it. Raises TimeoutError if the client stops reading."""
-        tasks = [asyncio.create_task(work) for work in (self._read(), self._write(answer(self._received())))]
+        tasks = [start_task(work) for work in (self._read(), self._write(answer(self._received())))]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
