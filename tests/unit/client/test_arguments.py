@@ -128,6 +128,7 @@ ROWS = {
     "replicated": row(SHOP, Shop, "shop", None),
     **dict.fromkeys(("raise_if_lost", "repeat", "objects"), FLAG),
     "parties": COUNT,
+    "amount": row(-1, None, True, 1.5, "1"),
     "token": row(None, 0, -1, *NO_NUMBER),
     "owner": OPTIONAL_TEXT,
     "max_hold_s": row(1, 0, -1, *NO_TIME),
