@@ -81,12 +81,15 @@ def count_voters(rows: Sequence[MemberStatus]) -> VoterCount:
 
 
 def missing_quorum(rows: Sequence[MemberStatus]) -> str:
-    """Returns a message with the number of members that answer and are needed, or "" if a quorum answers."""
+    """Returns a message with the number of members that answer and are needed, or "" if a quorum answers.
+
+    Also returns "" if no server answers, because then nothing is known about the cluster.
+    """
     count = count_voters(rows)
     is_forming = count.answering > 0 and _awaits_founders(rows)
     has_leader = any(row.leader for row in rows)
     needed = count.total if is_forming else votes_needed(rows, count.total, has_leader=has_leader)
-    if count.answering >= needed or not count.total:
+    if count.answering >= needed or not count.total or all(row.error for row in rows):
         return ""
     absent = [
         f"{' at '.join(filter(None, (row.name, row.endpoint)))}: {plain_reason(row.error)}"

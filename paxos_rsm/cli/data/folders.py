@@ -1,8 +1,14 @@
-"""Reads one level of keys and folders, for ``ls`` and for completion."""
+"""Reads one level of keys and folders, for ``ls`` and for completion, and recognizes the name of a folder."""
 
 import math
+import shlex
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from paxos_rsm.cli.direct import ask_any
+from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.cli.output import one_line
+from paxos_rsm.errors import ClientError
 from paxos_rsm.util.key_ranges import prefix_end
 
 if TYPE_CHECKING:
@@ -37,3 +43,14 @@ async def names_under(
         if not page.more or len(names) >= enough:
             return names
         limit = min(KEYS_PER_NAME * len(found), PAGE_KEYS_MAX)
+
+
+def folder_note(settings: GlobalOptions, key: bytes) -> str | None:
+    """Returns a hint for ``history`` and ``log`` if ``key`` ends with a slash, or is known to have keys under it."""
+    folder = key.removesuffix(b"/") + b"/"
+    request = {"key": folder, "range_end": prefix_end(folder), "count_only": True, "serializable": True}
+    with suppress(ClientError):  # the user may lack the permission, or the cluster a store
+        if key == folder or ask_any(settings, "KV/Range", **request).count:
+            command = f"paxos-rsm log {shlex.quote(one_line(folder))} --prefix"
+            return f"'{one_line(key)}' names a folder; for changes to the keys under it, run `{command}`"
+    return None

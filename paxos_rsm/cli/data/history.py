@@ -13,6 +13,7 @@ import click
 
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.connect import run
+from paxos_rsm.cli.data.folders import folder_note
 from paxos_rsm.cli.data.kv import complete_key
 from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import escaped, one_line, print_json, print_lines, print_table, text_of
@@ -55,6 +56,8 @@ def history(settings: GlobalOptions, key: str, limit: int) -> None:
         print_table(PastChange._fields, rows, right=["revision"])
     else:
         print_lines(" ".join(filter(None, row)).encode() for row in rows)
+    if not changes and (hint := folder_note(settings, os.fsencode(key))):
+        note = f"{note}. {hint}" if note else hint
     if note:
         click.echo(f"Note: {note}", err=True)
     elif not changes and settings.write_out != "json":

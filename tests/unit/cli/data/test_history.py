@@ -73,3 +73,12 @@ def test_needs_only_read_permission_for_the_key(server):
     assert run("shell", stdin=script).exit_code == 0
     assert run("history", "k", "--user", "ann:secret").stdout == "4 delete\n3 put 2\n"
     assert "permission denied" in refused("history", "other", "--user", "ann:secret", code=1)
+
+
+@pytest.mark.parametrize("command", ["history", "log"])
+def test_a_folder_is_recognized(server, command):
+    server.put(b"app/port")
+    for name, is_folder in {"app": True, "app/": True, "ap": False, "app/port": False}.items():
+        result = run(command, name)
+        assert (result.exit_code, "log app/ --prefix" in result.stderr) == (0, is_folder)
+        assert not (is_folder and "never" in result.stderr)
