@@ -7,6 +7,7 @@ import pytest
 
 from examples.counter import Counter
 from paxos_rsm import Server
+from paxos_rsm.core.transport.transport import Transport
 from paxos_rsm.errors import (
     ClientError,
     ConfigError,
@@ -214,3 +215,39 @@ async def test_every_reader_sees_every_change_of_the_leadership():
     assert await asyncio.gather(*readers) == [[True, False], [False, True, False], [False]]
     assert await values_of(late) == [True, False]
     assert await values_of(second.server.leadership()) == [False]
+
+
+async def test_a_reader_of_the_leadership_outlasts_timeouts_until_it_is_closed(stage):
+    changes = stage.server.leadership()
+    assert await anext(changes) is True
+    for leads in (False, True):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(changes), 0.1)
+        await stage.set_leader(leads)
+        assert await anext(changes) is leads
+    rest = await started(values_of(changes))
+    await changes.aclose()
+    assert await rest == []
+
+
+async def test_a_new_leader_is_announced_once_it_has_every_acknowledged_command(monkeypatch):
+    async def total_at_takeover(stage):
+        async for leads in stage.server.leadership():
+            if leads:
+                return stage.machine.total
+        return None
+
+    async with staged_cluster(3, Counter) as (leader, *followers):
+        totals = [await started(total_at_takeover(each)) for each in followers]
+        await leader.server.submit(b"1")
+        await settle()
+        send, decided = Transport.send, leader.node.decided_through
+
+        def send_no_decision(network, messages):
+            if network is not leader.loop.network or leader.node.decided_through == decided:
+                send(network, messages)
+
+        monkeypatch.setattr(Transport, "send", send_no_decision)
+        assert await leader.server.submit(b"1") == b"2"
+        await leader.crash()
+        assert await next(asyncio.as_completed(totals)) == 2
