@@ -47,10 +47,6 @@ _NAMES = [str(number) for number in range(6)]
 _OFFER = json.dumps(_NAMES).encode() + MEMBER
 
 
-class _Found(list):
-    revision = 9
-
-
 class Member(PartitionMember):
     """The member with lease 1 or 2, of two. It finds the given values in the plan and in the offer of the other."""
 
@@ -62,8 +58,8 @@ class Member(PartitionMember):
         super().__init__(runner, dict.fromkeys(_NAMES), SimpleNamespace(id=lease), {})
         self._lease = lease
 
-    async def range(self, **_):
-        found = _Found([SimpleNamespace(key=self._plan_key, value=self._found_plan, lease=0)])
+    def _found(self):
+        found = [SimpleNamespace(key=self._plan_key, value=self._found_plan, lease=0)]
         for lease, value in self._values.items():
             key = entry_key(self._members, lease)
             found.append(SimpleNamespace(key=key, value=value, lease=lease, create_revision=lease))
@@ -71,12 +67,13 @@ class Member(PartitionMember):
 
     async def txn(self, *_, **__):
         self.written = self._plan
+        return SimpleNamespace(succeeded=True, revision=9)
 
     def _start(self, name):
         self.owned.append(name)
 
     def follow(self):
-        run(self._read_plan())
+        run(self._apply_plan(self._found()))
         return self
 
 

@@ -4,10 +4,11 @@ import asyncio
 import itertools
 from collections import Counter
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm import InvalidArgument, ResourceExhausted
+from paxos_rsm import Compacted, InvalidArgument, ResourceExhausted
 from paxos_rsm.client.coordination.partitions import by_name, spread
 from tests.stage import settle, simulated, until
 
@@ -133,6 +134,24 @@ async def test_a_partition_comes_back_during_its_hand_over(fleet):
     await fleet.clients["b"].close()
     await until_shares(fleet, a=2)
     fleet.stop_s = 0
+
+
+async def test_a_member_reads_all_offers_again_only_after_a_compaction(fleet, monkeypatch):
+    fleet.start("a", "run_partitions", range(6))
+    client = fleet.clients["a"]
+    monkeypatch.setattr(client, "range", Mock(wraps=client.range))
+    await until_shares(fleet, a=6)
+    for name in "bc":
+        fleet.start(name, "run_partitions", range(6))
+    await until_shares(fleet, a=2, b=2, c=2)
+    assert client.range.call_count == 1
+
+    watches = client._core.watches
+    (watch,) = (each for each in watches._watches if each.key == b"job/members/")
+    watches._fail(watch, Compacted("compacted"))
+    await fleet.clients["b"].close()
+    await until_shares(fleet, a=3, c=3)
+    assert client.range.call_count == 2
 
 
 async def test_a_process_gets_only_partitions_of_its_own_list(fleet):
