@@ -32,8 +32,10 @@ class Headers:
             raft_term=self._replica.ballot.round,
         )
 
-    def encode(self, revision: int) -> bytes:
-        """Encodes a header as the first field of a response."""
+    def encode(self, revision: int | None) -> bytes:
+        """Encodes a header as the first field of a response. None stands for the store's newest revision."""
+        if revision is None:
+            revision = self._revision()
         self._header.revision, self._header.raft_term = revision, self._replica.ballot.round
         return self._response.SerializeToString()
 

@@ -5,9 +5,9 @@ from tests.campaigns.mutants.mutant import Mutant
 REGRESSIONS = (
     Mutant(
         name="waiting-session-not-kept-alive",
-        at="core.replica.local_sessions:LocalSessions.tick",
-        old="elif (now - session.sent_at)",
-        new="elif not session.pending and (now - session.sent_at)",
+        at="core.replica.local_sessions:LocalSessions._send_keepalives",
+        old="if self.ticks.now >=",
+        new="if not session.pending and self.ticks.now >=",
         rule="liveness",
         why="a session expires while its server waits to resend a lost frame",
         tests=(

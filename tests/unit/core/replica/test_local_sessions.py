@@ -5,7 +5,9 @@ an outcome from the log: ``Executed(session, first_seq, results, next_seq)``, or
 expected_seq)``. A probe is a frame without commands that asks what was lost.
 """
 
+from itertools import pairwise
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -269,6 +271,26 @@ def test_a_session_sends_keepalives_while_its_server_applies_its_old_frames(sess
         sessions.applied(Executed(NUMBER, seq, [b"result"], seq + 1))
         harness.pass_ticks(sessions, 1, 1000)
     assert [decode_frame(frame).first_seq for frame in take(sessions)] == [21]
+
+
+def test_idle_sessions_send_their_keepalives_together_and_never_late(sessions):
+    for number in range(1, 151):
+        sessions.register(Sink(), number, timeout_ms=60_000)  # a keepalive is due after 150 ticks
+        sessions.applied(Registered(number, number, 60_000))
+        pass_ticks(sessions, 1)
+    sent = pass_ticks(sessions, 600)
+    assert len({tick for tick, _ in sent}) <= 16
+    for number in range(1, 151):
+        ticks = [tick for tick, frame in sent if frame.session == number]
+        assert len(ticks) <= 5
+        assert all(after - before <= 150 for before, after in pairwise([0, *ticks, 600]))
+
+
+def test_a_resumed_session_sends_keepalives_by_its_own_timeout(sessions):
+    session = sessions.resume(Sink(), NUMBER)
+    assert len(pass_ticks(sessions, 1)) == 1
+    sessions.finish_resume(session, 9, Mock(session=lambda _: Mock(last_seq=0, timeout_ms=1_200)))
+    assert [tick for tick, _ in pass_ticks(sessions, 7)] == [3, 6]
 
 
 def test_keepalives_follow_the_timeout_that_the_session_asked_for(sessions):
