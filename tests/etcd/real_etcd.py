@@ -5,6 +5,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -61,6 +62,7 @@ class RealEtcd:
         backup: Path | None = None,
         start_new_session: bool = False,
         dialed_port: Callable[[int], int] = lambda port: port,
+        scheme: str = "http",
     ) -> None:
         path = etcd_path()
         if path is None:
@@ -69,16 +71,16 @@ class RealEtcd:
         self._directory = Path(tempfile.mkdtemp(prefix="real-etcd-"))
         ports = self._ports.take(2 * size)
         self.endpoints = [f"{HOST}:{port}" for port in ports[:size]]
-        peer_urls = {port: f"http://{HOST}:{dialed_port(port)}" for port in ports[size:]}
+        peer_urls = {port: f"{scheme}://{HOST}:{dialed_port(port)}" for port in ports[size:]}
         peers = ",".join(f"e{n}={url}" for n, url in enumerate(peer_urls.values(), 1))
         self._commands = [
             [
                 path,
                 *("--name", f"e{n}"),
                 *("--data-dir", str(self._directory / f"e{n}")),
-                *("--listen-client-urls", f"http://{HOST}:{client}"),
-                *("--advertise-client-urls", f"http://{HOST}:{client}"),
-                *("--listen-peer-urls", f"http://{HOST}:{peer}"),
+                *("--listen-client-urls", f"{scheme}://{HOST}:{client}"),
+                *("--advertise-client-urls", f"{scheme}://{HOST}:{client}"),
+                *("--listen-peer-urls", f"{scheme}://{HOST}:{peer}"),
                 *("--initial-advertise-peer-urls", peer_urls[peer]),
                 *("--initial-cluster", peers),
                 *flags,
@@ -119,9 +121,18 @@ class RealEtcd:
 
     def kill_and_restart(self, endpoint: str) -> None:
         """Kills a member and starts it again. Does not wait until it serves."""
+        self.end_member(endpoint, signal.SIGKILL)
+        self.start_member(endpoint)
+
+    def end_member(self, endpoint: str, number: signal.Signals) -> None:
+        """Sends a signal to a member, and waits until it has ended."""
+        process = self._processes[self.endpoints.index(endpoint)]
+        process.send_signal(number)
+        process.wait()
+
+    def start_member(self, endpoint: str) -> None:
+        """Starts a member that has ended. Does not wait until it serves."""
         index = self.endpoints.index(endpoint)
-        self._processes[index].kill()
-        self._processes[index].wait()
         self._processes[index] = self._started(index + 1)
 
     def _started(self, number: int) -> "subprocess.Popen[bytes]":

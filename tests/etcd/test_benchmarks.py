@@ -25,3 +25,11 @@ def test_growth_compares_both_sizes_with_etcd():
     command = [sys.executable, "-m", "benchmarks.growth", "--only", "page", "--scale", "0.001"]
     printed = subprocess.check_output(command, text=True, encoding="utf-8")
     assert [printed.count(each) for each in ("longest pause", "× etcd", "× the cost")] == [2, 2, 1]
+
+
+def test_a_fleet_recovers_from_a_restart_of_our_servers_and_of_etcd():
+    options = "--etcd", "--clients", "3", "--seconds", "0.3", "--bcrypt-cost", "4"
+    printed = subprocess.check_output(
+        [sys.executable, "-m", "benchmarks.fleet", *options, "idle", "all"], text=True
+    )
+    assert [printed.count(each) for each in ("CPU time per client", "3 views current")] == [2, 2]
