@@ -275,6 +275,12 @@ class RpcStream(Stream):
         self.send_data(_prefix(0, len(message)))
         return self.send_data(message, end=end)
 
+    def write_together(self, *messages: bytes) -> None:
+        """Sends small messages in one piece, so that the peer wakes up only once."""
+        if self.error is not None:
+            raise self.error.copy()
+        self.send_data(b"".join(map(prefixed, messages)))
+
     async def write(self, message: bytes) -> None:
         """Sends a message and waits until it has left for the socket. Raises RpcError if the stream has ended."""
         try:
