@@ -26,7 +26,7 @@ jobs:
           python-version: "3.11"
           cache: pip
           cache-dependency-path: constraints.txt
-      - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client
+      - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client redis-server
       - run: .ci/run
 
   nightly:
