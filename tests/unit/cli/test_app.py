@@ -143,6 +143,13 @@ def test_help_does_not_import_grpc_or_run_the_garbage_collector():
     assert spawn("put", "--help", code=code).stdout.endswith(b"False 0\n")
 
 
+def test_help_imports_no_server_or_simulator():
+    code = "import atexit, sys; atexit.register(lambda: print(*sys.modules, file=sys.stderr))"
+    modules = spawn("--help", code=code).stderr.decode()
+    assert "paxos_rsm.cli.app" in modules
+    assert not re.findall(r"paxos_rsm\.(?:server|services|etcd|lab|testing|core\.replica)\S*", modules)
+
+
 def test_the_installed_command_is_this_one():
     script = Path(sys.executable).with_name("paxos-rsm")
     if not script.exists():

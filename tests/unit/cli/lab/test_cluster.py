@@ -6,13 +6,17 @@ import re
 import signal
 import sys
 import time
+from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.lab import cluster as module
-from paxos_rsm.cli.lab.cluster import EndedBySignal, check_options, raising_on_signals
+from paxos_rsm.cli.lab.cluster import EndedBySignal, raising_on_signals
+from paxos_rsm.cli.lab.cluster_data import check_options
+from paxos_rsm.core.datadir.directory import lock_directory
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.lab.local import cluster as local_cluster
 from paxos_rsm.lab.local.cluster import LocalCluster
@@ -65,6 +69,7 @@ def test_runs_until_ctrl_c_and_says_how_to_restart_a_server_that_dies(run_cluste
     # Standard output lists the servers.
     base = int(re.search(r"leader: n1 at 127\.0\.0\.1:(\d+)\n", result.stdout)[1])
     assert f"endpoints: 127.0.0.1:{base},127.0.0.1:{base + 2},127.0.0.1:{base + 4}\n" in result.stdout
+    assert f"web page: http://127.0.0.1:{base}/\n" in result.stdout
     assert str(tmp_path / "n3") in result.stdout
 
     # Standard error says how to restart the killed server.
@@ -117,7 +122,9 @@ def test_a_used_directory_is_refused_with_other_options(tmp_path):
     check_options(tmp_path / "new", {**created, "size": 5})  # no server was started yet
     (tmp_path / "new" / "n1").mkdir()
     check_options(tmp_path / "new", {**created, "size": 5})
-    with pytest.raises(Failure, match=r"created with --size 5 --base-port 2379\. Use these options"):
+    with pytest.raises(
+        Failure, match=r"created with --size 5 --base-port 2379\. Use these options.* --fresh"
+    ):
         check_options(tmp_path / "new", created)
 
     # A damaged file of options is reported, not overwritten.
@@ -179,3 +186,68 @@ def test_objects_can_be_added_to_a_cluster_but_not_dropped(tmp_path):
     check_options(tmp_path, created, "shop=m:Shop,carts/=m:Cart")
     with pytest.raises(Failure, match=r"created with --size 3 --base-port 2379 --object shop=m:Shop\. Use"):
         check_options(tmp_path, created, "carts/=m:Cart")
+
+
+def make_files(*names):
+    for path in map(Path, names):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+
+
+def all_files():
+    return {str(path) for path in Path().rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def used(tmp_path, monkeypatch):
+    """The working directory has a stopped cluster of two servers. The command fails before it starts new ones."""
+
+    def make(*_, **__):
+        raise Failure("not started")
+
+    monkeypatch.setattr(module, "LocalCluster", make)
+    monkeypatch.chdir(tmp_path)
+    run("cluster", "--data-dir", ".", "--size", "2")
+    make_files("n1/LOCK", "n1/log/1", "n1.log", "n2/LOCK", "n2.log")
+
+
+def test_fresh_deletes_only_the_recorded_servers_and_accepts_other_options(used):
+    others = {"notes/todo", "n3/LOCK", "n3.log", "n1.toml", "certs/ca.key"}
+    make_files(*others)
+    assert "not started" in run("cluster", "--data-dir", ".", "--fresh", "--size", "1").stderr
+    assert all_files() == {"cluster.json", *others}
+
+
+def test_fresh_deletes_nothing_while_a_server_runs(used):
+    before = all_files()
+    with closing(lock_directory(RealFiles(), "n2")):
+        assert "in use" in run("cluster", "--data-dir", ".", "--fresh").stderr
+    assert all_files() == before
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda: Path("cluster.json").unlink(), id="no record"),
+        pytest.param(lambda: Path("cluster.json").write_text('{"size": 2}'), id="another program's file"),
+        pytest.param(lambda: Path("n2/LOCK").rename("n2/thesis"), id="the user's folder"),
+        pytest.param(lambda: Path("n2").symlink_to(Path("n2").rename("moved")), id="a link"),
+        pytest.param(lambda: make_files("n3/LOCK"), id="an unrecorded server"),
+    ],
+)
+def test_fresh_deletes_nothing_if_it_cannot_tell_who_owns_the_files(used, change):
+    change()
+    before = all_files()
+    assert "cluster.json" in refused("cluster", "--data-dir", ".", "--fresh", code=1)
+    assert all_files() == before
+
+
+def test_fresh_chooses_the_usual_directory_and_has_no_variable(used):
+    store, machine = "paxos-rsm-cluster/n1/LOCK", "paxos-rsm-cluster-2/n1/LOCK"
+    run("cluster")
+    make_files(store)
+    run("cluster", "--machine", "m:C")
+    make_files(machine)
+    run("cluster", env={"PAXOS_RSM_CLUSTER_FRESH": "1", "PAXOS_RSM_FRESH": "1"})
+    run("cluster", "--machine", "m:C", "--fresh")
+    assert {store, machine} & all_files() == {store}
