@@ -1,7 +1,7 @@
 """The web page of a server: static files at ``/`` and below ``/ui/``.
 
-They contain no data, so they need no user. In the browser they ask ``/overview`` and etcd's JSON API, with the rights
-of the person who has logged in there. ``CONTRIBUTING.md`` says how to work on them.
+They contain no data, so they need no user. In the browser they ask ``/overview``, ``/log`` and etcd's JSON API, with
+the rights of the person who has logged in there. ``CONTRIBUTING.md`` says how to work on them.
 """
 
 from http import HTTPStatus

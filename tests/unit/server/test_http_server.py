@@ -1,6 +1,7 @@
 """Which port answers what, and to whom."""
 
 import asyncio
+import json
 
 import pytest
 
@@ -15,7 +16,7 @@ pytestmark = simulated
 async def test_the_metrics_port_serves_neither_the_json_api_nor_the_overview(http):
     request = b"POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n{}"
     assert (await http.said(LAST % b"/readyz", port=METRICS_PORT)).startswith(OK)
-    for with_keys in (request, LAST % b"/overview"):
+    for with_keys in (request, LAST % b"/overview", LAST % b"/log"):
         answer = await http.said(with_keys, port=METRICS_PORT)
         assert answer.startswith(b"HTTP/1.1 404 ")
         assert b"only for monitoring" in answer
@@ -52,3 +53,31 @@ async def test_the_json_api_can_be_turned_off():
         answer = await http.said(b"POST /v3/kv/range HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
         assert answer.startswith(b"HTTP/1.1 404 ")
         assert b"--enable-grpc-gateway" in answer
+
+
+async def get_log(http, query="", *, host="localhost", token=""):
+    """Returns the status and the JSON body."""
+    answer = await http.said(
+        f"GET /log{query} HTTP/1.0\r\nHost: {host}\r\nAuthorization: {token}\r\n\r\n".encode()
+    )
+    return int(answer.split()[1]), json.loads(answer.partition(b"\r\n\r\n")[2])
+
+
+async def test_the_log_comes_in_pages_with_the_newest_entry_first(http, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.server.monitoring.admin_pages.LOG_ENTRIES_MAX", 1)
+    await http.stage.call("KV/Put key: 'a'")
+    await http.stage.call("KV/Put key: 'b'")
+    _, newest = await get_log(http)
+    _, older = await get_log(http, f"?slot={newest['next_slot']}")
+    assert [each["commands"][0]["key"] for each in newest["entries"] + older["entries"]] == ["Yg==", "YQ=="]
+
+
+@pytest.mark.parametrize("slot", ["", "-1", "one", "%C2%B2", str(2**64)])
+async def test_the_log_refuses_an_invalid_slot(http, slot):
+    assert (await get_log(http, f"?slot={slot}"))[0] == 400
+
+
+async def test_the_log_is_hidden_from_other_web_pages_and_from_ordinary_users(http):
+    assert (await get_log(http, host="page.example"))[0] == 421
+    enable_auth(http.stage.machine, "ann")
+    assert (await get_log(http, token="ann"))[0] == 403

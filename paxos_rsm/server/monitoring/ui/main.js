@@ -2,8 +2,9 @@
 
 import { make } from "./dom.js";
 import { showKeys } from "./keys.js";
+import { showLog } from "./log.js";
 import { showLogin, whenLoggedIn } from "./login.js";
-import { showOverview, showVerdict } from "./overview.js";
+import { hasStore, showOverview, showVerdict } from "./overview.js";
 import { LoginNeeded, overview } from "./server_api.js";
 import { period } from "./words.js";
 
@@ -21,6 +22,8 @@ async function refresh() {
     heard = await overview();
     heardAt = Date.now();
     showOverview(heard);
+    document.getElementById("to-keys").hidden = !hasStore(heard);
+    if (!hasStore(heard) && !document.getElementById("keys").hidden) location.replace("#/");
     view.classList.remove("stale");
     source.textContent = `Seen by ${heard.asked}`;
   } catch (error) {
@@ -58,12 +61,13 @@ function showSilence(error) {
 
 function route() {
   const [path, query] = location.hash.replace(/^#/, "").split("?");
-  const isKeys = path === "/keys";
-  view.hidden = isKeys;
-  document.getElementById("keys").hidden = !isKeys;
-  document.getElementById("to-overview").ariaCurrent = isKeys ? "false" : "page";
-  document.getElementById("to-keys").ariaCurrent = isKeys ? "page" : "false";
-  if (isKeys) showKeys(query ?? "");
+  const current = ["keys", "log"].find((name) => path === `/${name}`) ?? "overview";
+  for (const name of ["overview", "keys", "log"]) {
+    document.getElementById(name).hidden = name !== current;
+    document.getElementById(`to-${name}`).ariaCurrent = name === current ? "page" : "false";
+  }
+  if (current === "keys") showKeys(query ?? "");
+  if (current === "log") showLog();
 }
 
 addEventListener("hashchange", route);

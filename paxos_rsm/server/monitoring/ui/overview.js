@@ -12,6 +12,9 @@ const HELD = ["request", "answer", "event"];
 
 const section = (id) => document.getElementById(id);
 
+/** Whether the servers run the key-value store, whose revision starts at 1. */
+export const hasStore = ({ servers = [] }) => servers.some(({ status }) => status.revision);
+
 /** Shows an answer of the server. */
 export function showOverview(overview) {
   const { servers = [], problems = [], queues = [], more_queues = 0, objects = [] } = overview;
@@ -21,6 +24,7 @@ export function showOverview(overview) {
   update(section("servers"), serversSection({ ...overview, servers }));
   showPlots(servers);
   update(section("usage"), usage(servers.find((server) => server.status.name === overview.asked), servers));
+  section("queues").hidden = !hasStore(overview);
   update(section("queues"), make("h2", { id: "queues-title" }, "Locks and elections"),
     queues.length ? make("ul", {}, queues.map(queue)) : make("p", { class: "note" }, "No lock is held."),
     more_queues ? make("p", { class: "note" }, `and ${count(more_queues)} more`) : null);
@@ -131,7 +135,7 @@ function busiest(servers) {
   const items = [...keys.map(busyKey), ...shownClients.map(busyClient)];
   return [
     make("h2", { id: "busiest-title" }, "Busiest in the last minute"),
-    items.length ? make("ul", {}, items) : make("p", { class: "note" }, "No key or client is busy."),
+    items.length ? make("ul", {}, items) : make("p", { class: "note" }, "No client is busy."),
   ];
 }
 

@@ -63,6 +63,9 @@ export async function* stream(method, requests) {
 /** Returns what the server knows of the cluster: OverviewResponse in protos/paxos_rsm/v1/admin.proto. */
 export const overview = () => send("overview", undefined, OVERVIEW_MS);
 
+/** Returns the entries up to `slot`, newest first: LogResponse in the same file. Slot 0 is the newest. */
+export const logPage = (slot) => send(`log?slot=${slot}`, undefined, CALL_MS);
+
 /** Calls a method of etcd's JSON API, such as `kv/range`. */
 export const call = (method, request) => send(`v3/${method}`, request, CALL_MS);
 

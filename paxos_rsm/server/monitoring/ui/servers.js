@@ -5,6 +5,7 @@ import { reachGraph } from "./reach.js";
 import { count, microseconds, number, period, size } from "./words.js";
 
 const BEHIND_SLOTS = 10_000; // as in the alert PaxosMemberBehind
+const MACHINE_ROW = ["State machine", ({ status }) => make("span", { class: "version" }, status.machine_class ?? "–")];
 
 export function serversSection({ asked, servers }) {
   const leader = servers.find((server) => server.status.name === asked)?.status.leader;
@@ -20,6 +21,7 @@ export function serversSection({ asked, servers }) {
     ["Disk free", (server) => size(server.disk_free_bytes), (server) => server.disk_full],
     ["Running for", (server) => period(number(server.at_ms) - number(server.started_at_ms))],
     ["Version", ({ status }) => make("span", { class: "version" }, status.version)],
+    ...(servers.some(({ status }) => status.machine_class) ? [MACHINE_ROW] : []),
     ...(servers.length > 1 ? servers.map(roundTripRow) : []),
   ];
   const cell = (server, [, written, isBad], row) => {

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from examples.counter import Counter
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.status import as_json
 from paxos_rsm.client.cluster.members import MemberStatus
@@ -144,3 +145,13 @@ def test_every_format_shows_that_the_store_is_full(start):
     assert shown("status")[0]["alarms"] == ["NOSPACE"]
     for form in ("table", "simple", "fields"):
         assert "NOSPACE" in run("status", "-w", form).stdout
+
+
+def test_the_class_of_a_raw_machine_is_named_for_the_servers_that_report_it(start):
+    older = start(3, make_machine=Counter)[2]
+    status = asyncio.run(older.call("paxos_rsm.v1.Admin/Status"))
+    status.ClearField("machine_class")
+    older.tap.says("Status", status)
+    name = "examples.counter:Counter"
+    assert f"State machine of n1, n2: {name}\n" in run("status").stdout
+    assert [row["machine_class"] for row in shown("status")] == [name, name, None]

@@ -1,0 +1,68 @@
+/* The newest entries of the slot log, worded as in `paxos-rsm log`. Every call is audited, so nothing here polls. */
+
+import { fromBase64, prefixEnd, shown, toBase64 } from "./bytes.js";
+import { make } from "./dom.js";
+import { failure } from "./feedback.js";
+import { logPage } from "./server_api.js";
+import { count, plural, shortened } from "./words.js";
+
+const ITEMS_SHOWN = 10, KEY_CHARS = 200;
+
+const view = document.getElementById("log");
+const [rows, note, older] = ["tbody", "[role=status]", "#log-older"].map((each) => view.querySelector(each));
+let latestRequest = 0;
+
+view.querySelector("#log-refresh").addEventListener("click", () => showLog());
+
+/** Loads the page that starts at `slot`, or else the newest one, and shows it below the `newer` entries. */
+export async function showLog(slot = 0, newer = []) {
+  const request = ++latestRequest;
+  const { entries = [], next_slot, more, error } = await logPage(slot).catch((error) => ({ error }));
+  if (request !== latestRequest) return;
+  const all = [...newer, ...entries];
+  rows.replaceChildren(...logRows(all));
+  note.replaceChildren(error ? failure(error) : more ? "" : "This server has no older entries.");
+  older.hidden = !more;
+  older.onclick = () => showLog(next_slot, all);
+}
+
+/** Returns a row for each entry, newest first. Marks each ballot that is higher than all known ballots before it. */
+export function logRows(entries) {
+  let highest = 0n;
+  return entries.toReversed().map(({ slot, ballot, commands = [] }) => {
+    const rank = (BigInt(ballot?.round ?? 0) << 64n) + BigInt(ballot?.node ?? 0);
+    const rises = highest > 0n && rank > highest;
+    if (rank > highest) highest = rank;
+    return make("tr", { class: rises && "rises" },
+      make("td", {}, slot),
+      make("td", {}, ballot ? `${ballot.round}.${rank.toString(16).slice(-4)}` : "–",
+        rises ? make("b", {}, "new ballot") : null),
+      make("td", {}, commands.length ? abbreviated(commands, commandLine) : "no-op"));
+  }).reverse();
+}
+
+const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
+  .concat(items.length > ITEMS_SHOWN ? `… and ${count(items.length - ITEMS_SHOWN)} more` : []);
+
+function commandLine({ session, user, ...command }) {
+  const origin = [session && `session ${session}`, user && `user ${user}`].filter(Boolean).join(", ");
+  return make("p", {}, make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin));
+}
+
+function commandText({ op, subject, key, range_end, size_bytes, conditions, success, failure: otherwise }) {
+  if (conditions !== undefined) {
+    const nested = (each) => (each.op === "txn" ? `(${commandText(each)})` : commandText(each));
+    const branch = (label, operations) => (operations ? `; ${label}${abbreviated(operations, nested).join(", ")}` : "");
+    return `txn: ${plural(conditions, "condition")}${branch("", success)}${branch("else ", otherwise)}`;
+  }
+  const isPrefix = range_end === toBase64(prefixEnd(fromBase64(key)));
+  const end = range_end === toBase64(Uint8Array.of(0)) ? "--from-key" : isPrefix ? "--prefix" : keyText(range_end);
+  const size = size_bytes === undefined ? "" : `(${plural(size_bytes, "byte")})`;
+  return [op.replaceAll("_", " "), subject, keyText(key), end, size].filter(Boolean).join(" ");
+}
+
+/** Quotes a key with a space, which would otherwise look like the two ends of a range. */
+function keyText(key) {
+  const text = shortened(shown(fromBase64(key)), KEY_CHARS);
+  return text.includes(" ") ? `'${text}'` : text;
+}
