@@ -259,10 +259,11 @@ def test_a_frozen_application_is_its_own_guardian(machine):
     """A frozen application, as PyInstaller builds it, has no separate Python to run the guardian."""
     application = machine.folder / "application"
     application.write_text(
-        f"#!{sys.executable}\nimport sys, paxos_rsm.cli\nsys.frozen, sys.executable = True, sys.argv[0]\n"
+        "#!/usr/bin/env python\nimport sys, paxos_rsm.cli\nsys.frozen, sys.executable = True, sys.argv[0]\n"
         "paxos_rsm.freeze_support()\npaxos_rsm.cli.main()\n"
     )
     application.chmod(0o755)
+    machine.environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     wrapper = machine.start(
         application, "lock", machine.name, "sh", "-c", f"echo $PPID >>pids; {WORKER}; true"
     )

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 from contextlib import closing
@@ -118,7 +119,12 @@ def test_the_ways_to_install_that_the_manual_names(tmp_path, monkeypatch):
     for name, typed in (("folder", from_clone), ("git", from_git), ("wheel", from_wheel)):
         run(sys.executable, "-m", "venv", "--without-pip", name, cwd=tmp_path)
         python = tmp_path / name / "bin/python"
-        run("bash", "-ec", typed.replace("pip", f"{pip_of_clone} --python {python}", 1), cwd=clone)
+        run(
+            "bash",
+            "-ec",
+            typed.replace("pip", shlex.join(map(str, (pip_of_clone, "--python", python))), 1),
+            cwd=clone,
+        )
         commands.append(python.with_name("paxos-rsm"))
     commit = run("git", "rev-parse", "HEAD", cwd=clone)[:8]
     (version,) = {run(command, "--version", cwd=tmp_path) for command in commands}
