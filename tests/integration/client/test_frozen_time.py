@@ -1,7 +1,9 @@
 """The configuration of freezegun that docs/build/testing.md recommends."""
 
+import sys
 from contextlib import ExitStack
 from datetime import datetime
+from types import ModuleType
 
 import pytest
 
@@ -34,6 +36,27 @@ def test_a_lock_outlasts_its_ttl_and_a_jump_of_the_clock(kind, is_frozen_first):
         with kv.view("times/", type=datetime) as times:
             times.put("now", datetime.now())
             assert times["now"] == datetime(2030, 1, 1, 1)
+
+
+@pytest.mark.parametrize("kind", [LocalCluster, InProcessCluster])
+def test_a_lock_is_renewed_while_freezegun_searches_the_modules(kind, monkeypatch):
+    """During that search, asyncio's clock is frozen too."""
+    waits = []
+
+    class SlowModule(ModuleType):
+        def __dir__(self):
+            if not waits:
+                with pytest.raises(Busy, match="held") as waited, rival.lock("l", timeout_s=TTL_S + 1):
+                    pass
+                waits.append(waited)
+            return []
+
+    with kind(1) as cluster, cluster.client(timeout_s=60).lock("l", ttl_s=TTL_S) as lock:
+        rival = cluster.client(timeout_s=60)
+        monkeypatch.setitem(sys.modules, "slow_module", SlowModule("slow_module"))
+        with frozen():
+            assert waits
+            assert lock.held
 
 
 async def test_with_asyncio_a_lock_is_renewed_and_an_abandoned_lease_expires():

@@ -29,3 +29,9 @@ def test_a_taken_port_is_an_error_and_leaves_nothing_behind(bound):
     (one,) = bound("127.0.0.1:0")
     with pytest.raises(OSError, match="in use"):
         bound(f"127.0.0.1:{one.getsockname()[1]}")
+
+
+def test_an_address_that_resolves_twice_is_bound_once(bound, monkeypatch):
+    found = socket.getaddrinfo("127.0.0.1", 0, type=socket.SOCK_STREAM)
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: 2 * found)
+    assert len(bound("localhost:0")) == 1

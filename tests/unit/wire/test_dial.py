@@ -1,0 +1,79 @@
+"""Lookups and the choice among a name's addresses. The loop's resolver and its connects are replaced."""
+
+import asyncio
+import errno
+import socket
+
+import pytest
+
+from paxos_rsm.wire.channel import Channel, ChannelOptions
+from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.dial import dial
+
+
+class Network:
+    def __init__(self):
+        self.outcomes = {"127.0.0.1": None, "127.0.0.2": None}
+        """The addresses of every name, each with None, an error or "silent"."""
+        self.lookups = 0
+        self.answers = asyncio.Event()
+        self.answers.set()
+        self.sockets = {}
+
+    async def getaddrinfo(self, host, port, **_):
+        self.lookups += 1
+        await self.answers.wait()
+        if not self.outcomes:
+            raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in self.outcomes]
+
+    async def sock_connect(self, connection, address):
+        self.sockets[address[0]] = connection
+        if (outcome := self.outcomes[address[0]]) == "silent":
+            await asyncio.Future()
+        elif outcome:
+            raise outcome
+
+
+@pytest.fixture
+async def network(monkeypatch):
+    network = Network()
+    for name in ("getaddrinfo", "sock_connect"):
+        monkeypatch.setattr(asyncio.get_running_loop(), name, getattr(network, name))
+    return network
+
+
+@pytest.mark.parametrize("host", ["db.example", "db2"])
+async def test_attempts_join_the_lookup_in_flight(network, host):
+    network.answers.clear()
+    for _ in range(3):
+        with pytest.raises(RpcError, match="no connection"):
+            await Channel(f"{host}:1", ChannelOptions(connect_timeout_s=0.001)).connect()
+    network.answers.set()
+    (await dial(host, 1)).close()
+    assert network.lookups == 1
+
+
+async def test_neither_an_answer_nor_a_failure_is_cached(network):
+    (await dial("db", 1)).close()
+    network.outcomes = {}
+    with pytest.raises(socket.gaierror):
+        await dial("db", 1)
+    network.outcomes = {"127.0.0.3": None}
+    with await dial("db", 1) as connection:
+        assert connection is network.sockets["127.0.0.3"]
+
+
+@pytest.mark.parametrize("outcome", ["silent", ConnectionRefusedError])
+async def test_a_bad_address_is_skipped_and_its_socket_closed(network, outcome):
+    network.outcomes["127.0.0.1"] = outcome
+    with await dial("db", 1) as connection:
+        assert connection is network.sockets["127.0.0.2"]
+    await asyncio.sleep(0)
+    assert network.sockets["127.0.0.1"].fileno() == -1
+
+
+async def test_a_refusal_is_reported_rather_than_an_unusable_address(network):
+    network.outcomes = {"127.0.0.1": OSError(errno.EADDRNOTAVAIL, ""), "127.0.0.2": ConnectionRefusedError}
+    with pytest.raises(ConnectionRefusedError):
+        await dial("db", 1)
