@@ -1,12 +1,15 @@
 """The replicated database of ``examples/sqlite.py``."""
 
 import json
+import sqlite3
+from itertools import count
 
 import pytest
 
 from examples.sqlite import Database, sql
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing import simulate
+from tests.manual import blocks
 
 INSERT = "insert into stock (item, count) values (?, ?)"
 SCHEMA = "create table if not exists stock (id integer primary key autoincrement, item unique, count)"
@@ -101,6 +104,79 @@ def test_the_size_limit_survives_a_restore(monkeypatch):
     monkeypatch.setattr("examples.sqlite.PAGES_MAX", 10)
     for each in (Database(), restored(Database())):
         assert "full" in run(each, "create table t as select zeroblob(100000)")["error"]
+
+
+def test_a_used_database_loads_into_a_new_connection(database):
+    """A reused connection reads freed memory, which crashes only sometimes."""
+    answer, used = database.query(b"select value from json_each('[1]')"), database._db
+    database.load(database.dump())
+    assert database._db is not used
+    assert database.query(b"select value from json_each('[1]')") == answer
+
+
+def test_an_io_error_is_no_result(database, monkeypatch):
+    assert database._db.execute("pragma temp_store").fetchone() == (2,)  # memory, so a full disk is harmless
+    monkeypatch.setattr(database, "_execute", lambda _: sqlite3.connect("missing/file.db"))
+    with pytest.raises(sqlite3.OperationalError):
+        run(database, "select 1")
+
+
+@pytest.mark.parametrize(
+    "statement", ["update stock set count = (select abs(value) from json_each('[1]'))", "drop table stock"]
+)
+def test_a_signal_in_any_call_of_the_authorizer_is_no_result(database, statement):
+    class Interrupted(Database):
+        def _authorize(self, *arguments):
+            self.calls_left -= 1
+            if self.calls_left == 0:
+                raise SystemExit
+            return super()._authorize(*arguments)
+
+    for calls in count(1):
+        member = Interrupted()
+        member.load(database.dump())
+        member.calls_left = calls
+        try:
+            answer = run(member, statement)
+        except sqlite3.Error:
+            continue
+        assert answer == {"rows": []}
+        assert 0 < member.calls_left < calls
+        break
+
+
+@pytest.mark.parametrize("action", ["cascade", "set null", "set default"])
+def test_a_drop_must_not_change_the_rows_of_another_table(database, action):
+    run(
+        database,
+        f"create table orders (id references STOCK on delete {action})",
+        "insert into orders values (1)",
+    )
+    assert "orders" in run(database, "DROP table Stock")["error"]
+    assert run(database, "select * from orders") == {"rows": [[1]]}
+    assert "rows" in run(restored(database), "delete from stock where item != 'drop'", "drop table stock")
+    assert "rows" in run(database, "delete from orders", "drop table stock")
+
+
+def test_the_migration_of_the_manual_keeps_the_children_and_their_foreign_key(database):
+    run(
+        database,
+        "create table shelves (id integer primary key, label)",
+        "create table books (shelf references shelves on delete cascade)",
+        "insert into shelves values (1, 'poetry'), (2, 'maps')",
+        "insert into books values (1), (2)",
+    )
+    [block] = blocks("docs/build/sqlite.md", begin="## Migrations", end="## Start")
+    exec(block.text, names := {})
+    assert b"rows" in database.apply(names["migration"], Position(2, 0))
+    assert run(database, "delete from shelves where id = 1", "select * from books") == {"rows": [[2]]}
+
+
+def test_deletions_shrink_the_dump_and_keep_the_rowids(database):
+    run(database, "create table t (a)", "insert into t values (zeroblob(1000000)), (1)")
+    run(database, "delete from t where rowid = 1")
+    assert len(database.dump()) < 100_000
+    assert run(database, "select rowid from t") == {"rows": [[2]]}
 
 
 def draw_command(rnd):
