@@ -7,7 +7,7 @@ A machine opts in by having the methods of an interface. It does not need to inh
 - :class:`TimedStateMachine` sets deadlines, such as leases and timeouts.
 - :class:`VersionedStateMachine` also gets the time of day, and learns when all servers have its new code.
 - :class:`ClockStateMachine` lets queries read the time of day, too.
-- :class:`ObservableStateMachine` lets queries wait for an answer.
+- :class:`ObservableStateMachine` tells the server when to repeat the queries that wait for an answer.
 - :class:`DividedStateMachine` lets many of them wait for different things.
 
 The last two exist for the machines of this package:
@@ -144,9 +144,10 @@ class ClockStateMachine(VersionedStateMachine, Protocol):
 
 @runtime_checkable
 class ObservableStateMachine(StateMachine, Protocol):
-    """A state machine whose queries can wait: ``client.query(request, wait_s=10)``.
+    """A state machine that reports its changes, to make waiting cheaper: ``client.query(request, wait_s=10)``.
 
-    While the answer is empty, the server repeats the query after each change, until the wait times out.
+    While the answer is empty, the server repeats the query after each change, until the wait times out. Without this
+    interface, every applied slot counts as a change.
     """
 
     def has_changed(self) -> bool:

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from paxos_rsm.lab.chaos import verdict
-from paxos_rsm.testing.contract import ADVICE
+from paxos_rsm.testing.breach import ADVICE
 
 OF_A_MACHINE = {
     "a restored machine is another",

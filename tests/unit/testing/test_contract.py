@@ -5,7 +5,8 @@ from random import Random
 import pytest
 
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.contract import ADVICE, Breach, Case, Contract, LoggedCommand, bad_input, fewest, short
+from paxos_rsm.testing.breach import ADVICE, Breach, short
+from paxos_rsm.testing.contract import Case, Contract, LoggedCommand, bad_input, fewest
 from tests.unit.testing import broken_machines as broken
 
 DRAWN = 120
@@ -73,7 +74,9 @@ def test_a_broken_machine_is_found_and_named(make, check):
 
 def test_every_clause_has_its_broken_machine():
     in_other_processes = {"depends on PYTHONHASHSEED", "depends on the process"}
-    assert set(ADVICE) == {check for _, check in BREACHES} | in_other_processes
+    # See test_optional_checks.py and test_on_disk.py.
+    in_other_tests = {"a timer never expires", "a query is not woken", "a new machine is not empty"}
+    assert set(ADVICE) == {check for _, check in BREACHES} | in_other_processes | in_other_tests
 
 
 @pytest.mark.parametrize("make", [broken.Right, broken.RightInBatches, broken.SnapshotByGenerator])

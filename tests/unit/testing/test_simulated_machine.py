@@ -9,7 +9,8 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.machines.base import BatchStateMachine, Position
-from paxos_rsm.testing.contract import Breach, LoggedCommand
+from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.contract import LoggedCommand
 from paxos_rsm.testing.simulated_machine import Subject, maker_of
 from tests.unit.testing import broken_machines as broken
 

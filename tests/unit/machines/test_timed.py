@@ -1,0 +1,52 @@
+"""SimpleTimedMachine runs ``on_deadline`` when a logged time reaches the deadline."""
+
+import asyncio
+import math
+
+import pytest
+
+from examples.work_queue import WorkQueue
+from paxos_rsm.machines.base import CLOCK, Position, Timeout
+from tests.stage import simulated, staged
+
+AT = Position(1, 0)
+
+
+def test_a_job_returns_exactly_at_its_deadline_also_after_a_restore():
+    queue, restored = WorkQueue(), WorkQueue()
+    queue.apply(b"put caf\xe9 \xc3\xa9", AT)
+    assert queue.apply(b"take 500", AT) == b"1 caf\xe9 \xc3\xa9"
+    restored.restore(queue.snapshot())
+    for time_ms, job in ((499, b""), (500, b"1 caf\xe9 \xc3\xa9")):
+        restored.time_out([Timeout(CLOCK, time_ms)], AT)
+        assert restored.apply(b"take 500", AT) == job
+
+
+@simulated
+async def test_an_earlier_deadline_overtakes_a_later_one_and_wakes_a_waiting_query():
+    now = asyncio.get_running_loop().time
+    async with staged(WorkQueue()) as stage:
+        for command in (b"put a", b"put b", b"take 3000", b"take 1000"):
+            await stage.server.submit(command)
+        began = now()
+        for number, due_s in ((2, 1), (1, 3)):
+            assert await stage.server.query(b"ready", wait_s=30)
+            assert now() - began == pytest.approx(due_s, abs=0.3)
+            assert await stage.server.submit(b"done %d" % number) == b"ok"
+
+
+@simulated
+@pytest.mark.parametrize(("ahead_ms", "calls"), [(-math.inf, 4), (-0.5, 4), (0, 4), (math.inf, 0)])
+async def test_a_deadline_that_stays_due_runs_once_a_second(ahead_ms, calls):
+    class Chores(WorkQueue):
+        def next_deadline_ms(self):
+            return self.time_ms + ahead_ms
+
+        def on_deadline(self, at):
+            self.count += 1
+
+    async with staged(Chores()) as stage:
+        await stage.server.submit(b"")
+        before = stage.machine.count
+        await asyncio.sleep(4)
+        assert stage.machine.count - before == pytest.approx(calls, rel=0.25)
