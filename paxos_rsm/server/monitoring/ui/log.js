@@ -1,6 +1,6 @@
 /* The newest entries of the slot log, worded as in `paxos-rsm log`. Every call is audited, so nothing here polls. */
 
-import { fromBase64, prefixEnd, shown, toBase64 } from "./bytes.js";
+import { fromBase64, fromText, prefixEnd, shown, toBase64 } from "./bytes.js";
 import { make } from "./dom.js";
 import { failure } from "./feedback.js";
 import { logPage } from "./server_api.js";
@@ -45,7 +45,7 @@ const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
   .concat(items.length > ITEMS_SHOWN ? `… and ${count(items.length - ITEMS_SHOWN)} more` : []);
 
 function commandLine({ session, user, ...command }) {
-  const origin = [session && `session ${session}`, user && `user ${user}`].filter(Boolean).join(", ");
+  const origin = [session && `session ${session}`, user && `user ${shown(fromText(user))}`].filter(Boolean).join(", ");
   return make("p", {}, make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin));
 }
 
@@ -58,7 +58,7 @@ function commandText({ op, subject, key, range_end, size_bytes, conditions, succ
   const isPrefix = range_end === toBase64(prefixEnd(fromBase64(key)));
   const end = range_end === toBase64(Uint8Array.of(0)) ? "--from-key" : isPrefix ? "--prefix" : keyText(range_end);
   const size = size_bytes === undefined ? "" : `(${plural(size_bytes, "byte")})`;
-  return [op.replaceAll("_", " "), subject, keyText(key), end, size].filter(Boolean).join(" ");
+  return [op.replaceAll("_", " "), shown(fromText(subject)), keyText(key), end, size].filter(Boolean).join(" ");
 }
 
 /** Quotes a key with a space, which would otherwise look like the two ends of a range. */
