@@ -43,12 +43,12 @@ def test_the_pages_in_their_order(reader):
     reader.read("docs/build/ready-made-objects.md")
     assert reader.type("paxos-rsm call outbox size").strip() == "0"
     reader.read("docs/build/changing-a-class.md")
-    reader.read("docs/build/state-machines.md", end="## Rules")
 
 
-def test_the_tutorial_ends_with_a_state_machine(reader):
+def test_the_tutorial_ends_with_a_state_machine_and_the_guide_starts_over(reader):
     reader.read("docs/start/tutorial.md", begin="## 6.")
     assert reader.printed.split() == ["5", "7"]
+    reader.read("docs/build/state-machines.md", end="## Rules")
 
 
 def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
