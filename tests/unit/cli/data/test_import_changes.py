@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.cli.data import import_changes
 from paxos_rsm.errors import UnknownOutcome
-from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import refused, run, shown, stored, submitted, values
 
 PRUNE = "import", "-", "--prune", "a/"
@@ -141,3 +141,34 @@ def test_the_folder_equals_the_file_and_nothing_else_changes(start, monkeypatch,
     assert shown("export", "p/a/") == {key: value for key, value in wanted.items() if key.startswith("p/a/")}
     assert puts.items() <= values(server).items()
     assert outside() == before
+
+
+@pytest.mark.parametrize("overlaps", [1, 2, 3])
+def test_an_overlapping_import_makes_it_start_over(server, overlaps):
+    def interfere(message):
+        if message.HasField("submit") and (count := len(submitted(server))) <= overlaps:
+            server.execute(Put(b"a/port", b"other"), Put(b"a/extra%d" % count))
+
+    server.execute(LeaseGrant(60, 7), Put(b"a/leased", lease=7), Put(b"a/port", b"1"))
+    server.tap.reply = interfere
+    result = run(*PRUNE, stdin='{"a/host": 1, "a/port": 1}')
+    if overlaps < 3:
+        assert result.output.endswith(f"1 created, 1 updated, 0 unchanged, {overlaps} deleted\n")
+        assert values(server) == {b"a/host": b"1", b"a/leased": b"", b"a/port": b"1"}
+    else:
+        assert (result.exit_code, len(submitted(server))) == (1, 3)
+        assert "has written" in result.stderr
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_later_write_stays_unless_a_compaction_hides_the_order(server, monkeypatch, is_compacted):
+    async def overtaken(*arguments):
+        monkeypatch.setattr(import_changes, "execute", execute)
+        reply = await execute(*arguments)
+        server.execute(Put(b"a/x", b"2"), Put(b"a/y", b"2"), *[Compact(4)] * is_compacted)
+        return reply
+
+    execute = import_changes.execute
+    monkeypatch.setattr(import_changes, "execute", overtaken)
+    assert run(*PRUNE, stdin='{"a/x": 1}').exit_code == 0
+    assert values(server) == ({b"a/x": b"1"} if is_compacted else {b"a/x": b"2", b"a/y": b"2"})
