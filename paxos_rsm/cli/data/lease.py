@@ -1,4 +1,4 @@
-"""``lease``: grant, revoke, timetolive, list, keep-alive.
+"""``lease``: grant, revoke, timetolive, list, keep-alive. ``ttl`` looks up the lease of a key.
 
 Changes of leases are commands of the client's session and go through the log. The lease ID is drawn here, so that a
 repeated grant does not create a second lease. An acknowledged keep-alive is in the log. The remaining time comes from
@@ -6,18 +6,20 @@ the leader's clock; any server can ask for it.
 """
 
 import asyncio
+import os
 
 import click
 
-from paxos_rsm.cli.answers import show, show_or_print_lines
+from paxos_rsm.cli.answers import print_values, show, show_or_print_lines
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.data.arguments import LEASE_ID
+from paxos_rsm.cli.data.kv import complete_key
 from paxos_rsm.cli.data.kv_requests import execute, run_with_header
 from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.one_call import one_call
 from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcommand
-from paxos_rsm.cli.output import Style
+from paxos_rsm.cli.output import Style, text_of
 from paxos_rsm.cli.value_types import WholeRange
 from paxos_rsm.errors import LeaseNotFound
 from paxos_rsm.locking.lease_ids import with_lease_id
@@ -110,6 +112,34 @@ def time_to_live(settings: GlobalOptions, lease_id: int, keys: bool) -> None:
     """
     answer = ask_any(settings, "Lease/LeaseTimeToLive", ID=lease_id, keys=keys)
     show(settings, answer, Style(hex=settings.hex, with_keys=keys))
+
+
+@subcommand("ttl")
+@click.argument("key", shell_complete=complete_key)
+def key_ttl(settings: GlobalOptions, key: str) -> None:
+    """Print the seconds until KEY expires, or `permanent`. Exits with 1 if KEY does not exist.
+
+    Examples:
+      paxos-rsm ttl maintenance
+      paxos-rsm ttl maintenance -w json               ttl is null for a permanent key
+    """
+    ttl_s = asyncio.run(_remaining_s(settings, os.fsencode(key)))
+    if not print_values(settings, {"ttl": ttl_s}):
+        click.echo("permanent" if ttl_s is None else ttl_s)
+
+
+async def _remaining_s(settings: GlobalOptions, key: bytes) -> int | None:
+    async with connected(settings) as client:
+        for _ in range(
+            2
+        ):  # if the lease ends between the requests, the key is gone or has been written again
+            if not (found := await client.get(key)):
+                raise Failure(f"the key '{text_of(key)}' does not exist")
+            if not found.lease:
+                return None
+            if remaining := await client.time_to_live(found.lease):
+                return remaining.ttl_s
+    return 0
 
 
 @subcommand("keep-alive", lease)

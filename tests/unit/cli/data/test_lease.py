@@ -105,3 +105,13 @@ def test_time_to_live(server):
     line = "lease 00000000000000ff granted with TTL(9s), remaining(7s)"  # 7.5 s, rounded down
     assert run("lease", "timetolive", "ff").stdout == f"{line}\n"
     assert run("lease", "timetolive", "ff", "--keys").stdout == f"{line}, attached keys([a b])\n"
+
+
+def test_ttl_prints_the_remaining_seconds_of_a_key(server):
+    run("put", "empty", "")
+    run("put", "brief", "v", "--ttl", "5")
+    assert (run("ttl", "empty").output, shown("ttl", "empty")) == ("permanent\n", {"ttl": None})
+    asyncio.run(asyncio.sleep(2))
+    assert run("ttl", "brief").output in ("2\n", "3\n")
+    asyncio.run(asyncio.sleep(5))
+    assert "does not exist" in refused("ttl", "brief", code=1)
