@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from paxos_rsm.cli.quick import version_line
-from paxos_rsm.cli.usage import SectionCommand
+from paxos_rsm.cli.usage import SectionCommand, needs_value
 from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, summary
 
 SECTION = "Other flags of etcd (also with experimental-, where etcd has that)"
@@ -58,9 +58,7 @@ def _with_two_dashes(args: list[str], options: Mapping[str, click.Parameter]) ->
     for arg in args:
         word = f"-{arg}" if not expects_value and f"-{arg}".partition("=")[0] in options else arg
         option = None if expects_value else options.get(word)
-        expects_value = (
-            isinstance(option, click.Option) and not option.is_flag and option.flag_value != "true"
-        )
+        expects_value = needs_value(option)
         yield word
 
 
