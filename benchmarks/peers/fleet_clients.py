@@ -7,6 +7,7 @@ value. It runs as a script, so that it can use the package of another checkout.
 """
 
 import asyncio
+import gc
 import itertools
 import logging
 import os
@@ -166,6 +167,7 @@ async def main(api: str, count: str, ca_file: str, *endpoints: str) -> None:
         return client
 
     clients = await asyncio.gather(*map(started, range(int(count))))
+    gc.freeze()  # a collection would pause all clients at once
     while value := (await asyncio.to_thread(sys.stdin.buffer.readline)).strip():
         print(
             sum(each.has_lock for each in clients), sum(each.value == value for each in clients), flush=True
