@@ -19,6 +19,7 @@ from paxos_rsm.client.kv.commands import (
 from paxos_rsm.client.leases import GrantResult
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.tasks import start_task
 
 HEADER = pb.ResponseHeader(cluster_id=1, member_id=2, revision=42, raft_term=3)
 STORED = pb.KeyValue(key=b"k", value=b"v", version=3, create_revision=5, mod_revision=9, lease=7)
@@ -95,7 +96,7 @@ async def test_other_tasks_run_while_a_large_answer_is_converted(monkeypatch):
             turns.append(1)
             await asyncio.sleep(0)
 
-    task = asyncio.create_task(other())
+    task = start_task(other())
     # Slot 11, leader age 12 ms; strip a prefix of one byte.
     many = await range_result(Answer(result(range=found), 11, 12), 1)
     task.cancel()
