@@ -82,7 +82,7 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     reader.read(page, begin="## Backups")
     for member in members.values():
         stop(member)
-    [program] = blocks("docs/build/embedding.md")
+    [program] = blocks("docs/build/embedding.md", end="## An outbox")
     (reader.folder / "embedded.py").write_text(reader.here(program.text))
     assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
 

@@ -1,0 +1,143 @@
+"""The recipes of docs/build/embedding.md. test_reader.py runs the page's first program."""
+
+import re
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
+from itertools import count
+
+import pytest
+
+from paxos_rsm import Client
+from paxos_rsm.testing import PortHolder
+from tests.integration.manual.reader import OUTPUT, Reader
+from tests.integration.terminal import typed
+from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.manual import blocks
+
+pytestmark = pytest.mark.manual
+
+RECIPES = {each.file: each.text for each in blocks("docs/build/embedding.md", begin="## An outbox")}
+STARTS = dict(zip(("n1", "n2", "n3"), typed(RECIPES.pop("")), strict=True))
+
+
+@pytest.fixture
+def reader(tmp_path):
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(8)[0])) as reading:
+        for file, text in RECIPES.items():
+            (tmp_path / file).write_text(text.replace("2379", str(reading.port)))
+        (tmp_path / "threaded.py").write_text(reading.here(RECIPES["threaded.py"]))
+        yield reading
+
+
+def edit(file, old, new):
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+class Services:
+    """The three FastAPI services, and the messages that they have acknowledged."""
+
+    def __init__(self, reader):
+        self.reader = reader
+        self.processes, self.ports, self.outputs = {}, {}, []
+        self.acknowledged = set()
+        self.numbers = count()
+
+    def start(self, name):
+        process, output = self.reader.start("exec env " + re.sub(r"800\d", "0", STARTS[name]))
+        self.outputs.append(output)
+
+        def address():
+            assert process.poll() is None, output.read_text()
+            return re.search(r"running on \S+:(\d+)", output.read_text())
+
+        self.processes[name], self.ports[name] = process, int(eventually(address, "uvicorn")[1])
+
+    def post(self, name):
+        """Returns whether a new message was acknowledged."""
+        if (port := self.ports.get(name)) is None:
+            return False
+        text = f"message-{next(self.numbers)}"
+        with suppress(OSError, HTTPException), closing(HTTPConnection("127.0.0.1", port, timeout=2)) as web:
+            web.request("POST", f"/messages?text={text}")
+            if (response := web.getresponse()).status == 200:
+                self.acknowledged.add((response.read().decode(), text))
+                return True
+        return False
+
+    def use_all(self):
+        for name in self.ports:
+            eventually(lambda name=name: self.post(name), f"answer of {name}")
+
+    def restart(self, name, number):
+        """Signals only the service, so the workers of its pool outlive a SIGKILL."""
+        del self.ports[name]
+        self.processes[name].send_signal(number)
+        self.processes[name].wait()
+        self.use_all()
+        self.start(name)
+        self.use_all()
+
+    @contextmanager
+    def under_load(self):
+        ended = threading.Event()
+
+        def load(name):
+            while not ended.wait(0.05):
+                self.post(name)
+
+        with ThreadPoolExecutor() as threads:
+            results = threads.map(load, STARTS)
+            try:
+                yield
+            finally:
+                ended.set()
+            list(results)
+
+    def delivered(self):
+        return set(re.findall(r"sending (\d+) (\S+)", "".join(each.read_text() for each in self.outputs)))
+
+
+@pytest.mark.timeout(300)
+def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade_and_a_join(reader):
+    services = Services(reader)
+    edit(reader.folder / "service.py", '"spawn"', '"fork"')  # the harder case
+    for name in STARTS:
+        services.start(name)
+    services.use_all()
+
+    with Client([f"127.0.0.1:{reader.port + each}" for each in (0, 2, 4)], timeout_s=TIMEOUT_S) as client:
+        with services.under_load():
+            for number in (signal.SIGTERM, signal.SIGKILL):
+                leaders = eventually(
+                    lambda: [each for each in client.status() if each.role == "leader"], "leader"
+                )
+                services.restart(leaders[0].name, number)
+
+            # Changed code starts only after a clean stop.
+            edit(reader.folder / "outbox.py", 'verb == "sent"', 'verb in ("sent", "withdraw")')
+            edit(reader.folder / "service.py", '"fork"', '"spawn"')
+            for name in STARTS:
+                services.restart(name, signal.SIGTERM)
+
+        eventually(lambda: client.query(b"") == b"0 unsent", "empty outbox")
+        delivered = services.delivered()
+        assert services.acknowledged <= delivered
+        assert len(delivered) == len(dict(delivered)) == len({text for _, text in delivered})
+
+        process, output = reader.start("exec python join.py")
+
+        def has_joined():
+            assert process.poll() is None, output.read_text()
+            return "n4" in [each.name for each in client.members() if not each.learner]
+
+        eventually(has_joined, "fourth voter")
+
+
+def test_a_program_without_asyncio(reader):
+    assert OUTPUT.search(RECIPES["threaded.py"])[1] in reader.type("python threaded.py")
+    edit(reader.folder / "outbox.py", "+= 1", "+= 10")
+    assert "b'11'" in reader.type("python threaded.py")
