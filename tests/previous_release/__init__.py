@@ -1,4 +1,4 @@
 """Runs the examples and public-API tests of the previous release against this checkout."""
 
-VERSION, COMMIT = "0.5.0", "edae21f9"
+VERSION, COMMIT = "0.6.0", "135bc04a"
 """The release with which a candidate is compared, and from which the trial upgrades. A clone may lack its tag."""
