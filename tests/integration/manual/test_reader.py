@@ -94,7 +94,7 @@ def test_a_state_machine_with_a_running_digest():
 
 
 def test_the_command_line_prints_what_its_page_shows(reader):
-    reader.start_cluster("paxos-rsm cluster")
+    reader.read("docs/start/tutorial.md", end="## 2.")  # leaves a key behind
     for file, _, block in blocks("docs/build/command-line.md"):
         if file:
             (reader.folder / file).write_text(block)
@@ -102,6 +102,8 @@ def test_the_command_line_prints_what_its_page_shows(reader):
             assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
         else:
             reader.shell(block)
+    reader.read("docs/build/client.md")
+    reader.read("docs/build/watches.md")
 
 
 def test_the_slot_log(reader):
