@@ -36,6 +36,8 @@ async def test_the_status_follows_the_leader_between_start_and_stop(systemd):
     manager.set_leader(True)
     last = b"STOPPING=1\nSTATUS=Completing the requests in progress"
     assert await loop.sock_recv(bound, 999) == last + PING
+    manager.extend_stop()
+    assert await loop.sock_recv(bound, 999) == b"EXTEND_TIMEOUT_USEC=600000000" + PING
     notifying.cancel()
 
 

@@ -118,7 +118,7 @@ SNAPSHOTS = (
     Mutant(
         name="applied-while-the-state-is-replaced",
         at="core.paxos.core:Outbox.take",
-        old="and not log.waits_for_state",
+        old="log.waits_for_state or",
         new="",
         rule="rule 7",
         why="slots are applied while a snapshot replaces the state",
