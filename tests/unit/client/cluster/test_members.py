@@ -149,6 +149,9 @@ async def test_move_leader_targets_the_named_member_or_the_most_current_voter(st
         done = await move(servers, to)
         assert (done.before, done.after) == (1, target)
         assert servers[0].received[-1] == maintenance_pb2.MoveLeaderRequest(targetID=target)
+    servers[1].says("Status", status(2, decided_slot=7, applied_slot=7))
+    servers[2].says("Status", status(3, decided_slot=8, applied_slot=3))
+    assert (await move(servers, None)).after == 2
 
 
 async def test_move_leader_retries_at_the_new_leader(start_server):
