@@ -85,6 +85,7 @@ class Simulation:
             scenario = scenario.with_unary_clients(env.rng_for("unary clients"))
             # Not for the machine of a user, which would get fewer commands in the same number of events.
             scenario = scenario.with_latencies(env.rng_for("distances"))
+            scenario = scenario.with_long_leases(env.rng_for("long leases"))
             objects_random = env.rng_for("objects")
             if changes.get("objects", objects_random.random() < OBJECTS_SHARE and not changes.get("users")):
                 scenario = scenario.with_objects(objects_random, changes)
