@@ -58,6 +58,7 @@ async def test_a_cancelled_call_leaves_no_work_for_the_garbage_collector():
             await until(lambda: used)
             call.cancel()
             await left.wait()
+            await asyncio.sleep(0)  # the task's callbacks still refer to it
             assert used[0]() is None
         finally:
             gc.enable()
