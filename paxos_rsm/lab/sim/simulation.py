@@ -90,7 +90,8 @@ class Simulation:
             if changes.get("objects", objects_random.random() < OBJECTS_SHARE and not changes.get("users")):
                 scenario = scenario.with_objects(objects_random, changes)
         else:
-            scenario = replace(scenario, users=0.0)
+            # A backlog tests only the server, and would leave a user's machine fewer commands.
+            scenario = replace(scenario, users=0.0, rates={**scenario.rates, "slow-apply": 0.0})
             # A user's commands may have any size, but only our own fit into the small entries of some scenarios.
             scenario = replace(scenario, settings=replace(scenario.settings, entry_bytes_max=ENTRY_BYTES))
         self.scenario = scenario.but(changes)
