@@ -98,4 +98,9 @@ def missing_quorum(rows: Sequence[MemberStatus]) -> str:
     ]
     absent += [HIDDEN_MEMBERS] if count.hidden else []
     purpose = " to form the cluster" if is_forming else ""
-    return f"there is no quorum: {count}, and {needed} are needed{purpose} ({'; '.join(absent)})"
+    details = f"{count}, and {needed} are needed{purpose} ({'; '.join(absent)})"
+    if witness := next((row.name for row in rows if row.leader and row.connected_voters >= needed), None):
+        return (
+            f"this machine reaches no quorum: {details}. {witness} reaches one, so the cluster may be healthy"
+        )
+    return f"there is no quorum: {details}"

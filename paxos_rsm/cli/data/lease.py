@@ -130,9 +130,8 @@ def key_ttl(settings: GlobalOptions, key: str) -> None:
 
 async def _remaining_s(settings: GlobalOptions, key: bytes) -> int | None:
     async with connected(settings) as client:
-        for _ in range(
-            2
-        ):  # if the lease ends between the requests, the key is gone or has been written again
+        # If the lease ends between the requests, the key is gone or has been written again.
+        for _ in range(2):
             if not (found := await client.get(key)):
                 raise Failure(f"the key '{text_of(key)}' does not exist")
             if not found.lease:
