@@ -14,7 +14,7 @@ from paxos_rsm.util.os.forks import close_in_children
 from paxos_rsm.util.tasks import start_task
 
 SocketAddress: TypeAlias = tuple[Any, ...]
-"""An IP address and a port. IPv6 may add a flow label and a scope."""
+"""An IP address and a port. IPv6 adds a flow label and a scope, without which Windows reads the address as IPv4."""
 
 ADDRESS_PAUSE_S = 0.25
 """Seconds without an answer after which the next address of a name is tried in parallel (RFC 8305)."""
@@ -22,13 +22,17 @@ ADDRESS_PAUSE_S = 0.25
 _lookups: dict[tuple[asyncio.AbstractEventLoop, str, int], asyncio.Task[list[SocketAddress]]] = {}
 
 
+def is_ip_address(host: str) -> bool:
+    return ":" in host or host.replace(".", "").isdigit()
+
+
 async def dial(host: str, port: int, choice: int = 0) -> socket.socket:
     """Returns a connected socket. Raises OSError or UnicodeError.
 
     ``choice`` selects an address of a name, modulo their number. With the first one, the others are tried too.
     """
-    if ":" in host or host.replace(".", "").isdigit():
-        return await _connect((host, port))
+    if is_ip_address(host) and "%" not in host:  # only a lookup turns a zone into a scope
+        return await _connect((host, port, 0, 0) if ":" in host else (host, port))
     if (key := (asyncio.get_running_loop(), host, port)) not in _lookups:
         _lookups[key] = start_task(_look_up(host, port), name=f"look up {host}")
         _lookups[key].add_done_callback(lambda done: _lookups.pop(key).cancelled() or done.exception())

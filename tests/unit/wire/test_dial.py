@@ -1,11 +1,13 @@
-"""Lookups and the choice among a name's addresses. The loop's resolver and its connects are replaced."""
+"""Lookups and the choice among a name's addresses. Most tests replace the loop's resolver and its connects."""
 
 import asyncio
 import errno
 import socket
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from paxos_rsm.wire import channel
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.dial import dial
@@ -77,3 +79,46 @@ async def test_a_refusal_is_reported_rather_than_an_unusable_address(network):
     network.outcomes = {"127.0.0.1": OSError(errno.EADDRNOTAVAIL, ""), "127.0.0.2": ConnectionRefusedError}
     with pytest.raises(ConnectionRefusedError):
         await dial("db", 1)
+
+
+async def test_an_ipv6_address_has_the_four_parts_that_windows_needs(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", lambda *_: Mock(["setblocking"]))  # this machine may lack IPv6
+        patch.setattr(asyncio.get_running_loop(), "sock_connect", connect := AsyncMock())
+        connection = await dial("::1", 1)
+    connect.assert_awaited_once_with(connection, ("::1", 1, 0, 0))
+
+
+def connect_with_uvloop(host, **methods):
+    uvloop = pytest.importorskip("uvloop", exc_type=ImportError)
+    loop_class = type("Loop", (uvloop.Loop,), methods)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        asyncio.Runner(loop_factory=loop_class) as runner,
+    ):
+
+        async def connect():
+            opened = Channel(f"{host}:{listener.getsockname()[1]}", ChannelOptions(connect_timeout_s=60))
+            await opened._dial()
+            await opened.close()
+
+        runner.run(connect())
+
+
+def test_uvloop_does_not_queue_an_ip_address_behind_slow_lookups():
+    connect_with_uvloop("127.0.0.1", getaddrinfo=AsyncMock(side_effect=AssertionError))
+
+
+def test_a_socket_that_uvloop_has_closed_cannot_close_its_descriptor_again(monkeypatch):
+    """Only older releases of uvloop leave the descriptor with the socket."""
+    sockets = []
+
+    async def dial_and_cancel(host, port, choice):
+        sockets.append(await dial("127.0.0.1", port))
+        asyncio.current_task().cancel()
+        return sockets[0]
+
+    monkeypatch.setattr(channel, "dial", dial_and_cancel)
+    with pytest.raises(asyncio.CancelledError):
+        connect_with_uvloop("db")
+    assert sockets[0].detach() == -1
