@@ -48,9 +48,10 @@ def test_the_table_passes_the_simulation():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("mode", "check"), [("a", "a new machine is not empty"), ("w", "machines share state")]
+    ("mode", "check", "cause"),
+    [("a", "not deterministic", "inherited"), ("w", "machines share state", "file")],
 )
-def test_simulate_names_a_file_that_is_inherited_or_shared(tmp_path, mode, check):
+def test_simulate_names_a_file_that_is_inherited_or_shared(tmp_path, mode, check, cause):
     file = tmp_path / "total"
 
     class InFile(Counter):
@@ -59,6 +60,6 @@ def test_simulate_names_a_file_that_is_inherited_or_shared(tmp_path, mode, check
         def __init__(self):
             file.open(mode).close()
 
-    with pytest.raises(SimulationFailed, match="file") as failed:
+    with pytest.raises(SimulationFailed, match=rf"\b{cause}\b") as failed:
         simulate(InFile, lambda rnd: b"1", seeds=1, events=100, hash_seeds=())
     assert failed.value.check == check

@@ -211,7 +211,7 @@ def test_slots_come_in_order_each_once():
 )
 def test_an_exception_names_the_command_and_what_to_do_and_half_a_slot_reaches_nobody(kind, which):
     log, session = opened(kind())
-    with pytest.raises(MachineFailed, match=r"Fix the class.*file `machine`") as failed:
+    with pytest.raises(MachineFailed, match=r"local.*Fix the class.*file `machine`") as failed:
         log.submit(session, 1, b"a", b"boom", b"c")
     assert str(failed.value).startswith(
         f"the state machine tests.unit.machines.helpers.{kind.__name__} failed at slot 2, {which} of that slot: "

@@ -75,7 +75,7 @@ def test_a_broken_machine_is_found_and_named(make, check):
 def test_every_clause_has_its_broken_machine():
     in_other_processes = {"depends on PYTHONHASHSEED", "depends on the process"}
     # See test_optional_checks.py and test_on_disk.py.
-    in_other_tests = {"a timer never expires", "a query is not woken", "a new machine is not empty"}
+    in_other_tests = {"a timer never expires", "a query is not woken"}
     assert set(ADVICE) == {check for _, check in BREACHES} | in_other_processes | in_other_tests
 
 
