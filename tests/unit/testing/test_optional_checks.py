@@ -8,7 +8,7 @@ import pytest
 
 from examples.work_queue import WorkQueue
 from paxos_rsm.machines.base import Position, SimpleMachine, Timer
-from paxos_rsm.testing import simulate
+from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.contract import Case, Contract, LoggedCommand
 from paxos_rsm.testing.hash_seeds import answers_of
@@ -195,6 +195,12 @@ def test_a_bug_is_named(make, cause):
 @pytest.mark.parametrize("make", [WorkQueue, Periodic])
 def test_deadlines_pass_the_whole_simulation(make):
     simulate(make, draw, seeds=2, events=300, hash_seeds=(1,))
+
+
+@pytest.mark.slow
+def test_a_clock_in_on_deadline_is_not_blamed_on_the_hash_seed():
+    with pytest.raises(SimulationFailed, match="on_deadline"):
+        simulate(DeadlineReadsClock, draw, seeds=2, events=300, hash_seeds=(1,))
 
 
 def test_the_answers_that_processes_compare_include_the_deadlines():
