@@ -44,8 +44,9 @@ def _merged_options(directory: Path, wanted: Mapping[str, Any], objects: str | N
         flags = " ".join(
             f"--{key}" if value is True else f"--{key} {value}" for key, value in options.items()
         )
+        made = "extended or created" if old_objects else "created"  # a later start may have added the objects
         raise Failure(
-            f"{directory} has a cluster that was created with {flags}. Use these options, or another --data-dir. "
+            f"{directory} has a cluster that was {made} with {flags}. Use these options, or another --data-dir. "
             f"{SUGGEST_FRESH}"
         )
     return {**wanted, "object": old_objects} if old_objects else wanted

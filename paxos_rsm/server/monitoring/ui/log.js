@@ -46,7 +46,7 @@ const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
 
 function commandLine({ session, user, ...command }) {
   const origin = [session && `session ${session}`, user && `user ${shown(fromText(user))}`].filter(Boolean).join(", ");
-  return make("p", {}, make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin));
+  return make("p", {}, make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
 }
 
 function commandText({ op, subject, key, range_end, size_bytes, conditions, success, failure: otherwise }) {

@@ -30,7 +30,7 @@ def test_only_the_flag_force_overwrites(server):
 
 def test_doubtful_names_and_locks_are_refused_even_with_force(server):
     server.execute(LeaseGrant(60, 255), Put(b"lock/ff", lease=255), Put(b"leased", lease=255), Put(b"a/x"))
-    usage = {"a/x a/x": "equal", "a/x ''": "empty"}
+    usage = {"a/x a/x": "equal", "a/x ''": "empty", "a/x b/": "full name", "a/ b/": "--prefix"}
     usage |= dict.fromkeys(("--prefix a/ a/b/", "--prefix a/b/ a/"), "overlap")
     usage |= dict.fromkeys(("--prefix a b/", "--prefix a/ b", "--prefix a/ /"), "slash")
     failures = {"a b": "--prefix", "--prefix c/ b/": "not exist"}

@@ -29,6 +29,10 @@ def test_yaml_scalars_keep_their_spelling(server):
     assert imported("yaml", text) == expected
 
 
+def test_a_spelling_that_json_lacks_is_a_string_in_a_list(server):
+    assert imported("yaml", "l: [True, true, 010, 10]") == {"l": '["True",true,"010",10]'}
+
+
 def test_explicit_keys_and_earlier_merges_win(server):
     text = "a: &a {x: a, y: a}\nb: &b {y: b, z: b, w: b}\nc: {x: c, <<: [*a, *b], w: c}"
     found = imported("yaml", text)

@@ -186,6 +186,8 @@ def test_objects_can_be_added_to_a_cluster_but_not_dropped(tmp_path):
     check_options(tmp_path, created, "shop=m:Shop,carts/=m:Cart")
     with pytest.raises(Failure, match=r"created with --size 3 --base-port 2379 --object shop=m:Shop\. Use"):
         check_options(tmp_path, created, "carts/=m:Cart")
+    with pytest.raises(Failure, match="extended"):
+        check_options(tmp_path, created)
 
 
 def make_files(*names):
@@ -218,6 +220,15 @@ def test_fresh_deletes_only_the_recorded_servers_and_accepts_other_options(used)
     assert all_files() == {"cluster.json", *others}
 
 
+@pytest.mark.parametrize(
+    "flag", ["--machine=json:Typo", "--object=shop=json:Typo", "--election-timeout=Typo", "--log-level=Typo"]
+)
+def test_fresh_deletes_nothing_if_an_option_is_wrong(used, flag):
+    before = all_files(), Path("cluster.json").read_text()
+    assert "typo" in run("cluster", "--data-dir", ".", "--fresh", flag).stderr.lower()
+    assert (all_files(), Path("cluster.json").read_text()) == before
+
+
 def test_fresh_deletes_nothing_while_a_server_runs(used):
     before = all_files()
     with closing(lock_directory(RealFiles(), "n2")):
@@ -246,8 +257,8 @@ def test_fresh_chooses_the_usual_directory_and_has_no_variable(used):
     store, machine = "paxos-rsm-cluster/n1/LOCK", "paxos-rsm-cluster-2/n1/LOCK"
     run("cluster")
     make_files(store)
-    run("cluster", "--machine", "m:C")
+    run("cluster", "--machine", "examples.counter:Counter")
     make_files(machine)
     run("cluster", env={"PAXOS_RSM_CLUSTER_FRESH": "1", "PAXOS_RSM_FRESH": "1"})
-    run("cluster", "--machine", "m:C", "--fresh")
+    run("cluster", "--machine", "examples.counter:Counter", "--fresh")
     assert {store, machine} & all_files() == {store}
