@@ -3,6 +3,8 @@
 import logging
 from collections.abc import Sequence
 
+from paxos_rsm.rpc.failures import NO_LOGIN
+
 log = logging.getLogger(__name__)
 
 
@@ -15,8 +17,9 @@ class Outage:
     def begin(self, endpoints: Sequence[str], reason: str) -> None:
         if not self.is_logged:
             self.is_logged = True
-            message = "no server can be reached; trying %s until one works. The last error: %s"
-            log.warning(message, ", ".join(endpoints), reason)
+            problem = "the login was refused" if NO_LOGIN in reason else "no server can be reached"
+            message = "%s; trying %s until one works. The last error: %s"
+            log.warning(message, problem, ", ".join(endpoints), reason)
 
     def end(self, endpoint: str) -> None:
         if self.is_logged:

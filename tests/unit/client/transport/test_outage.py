@@ -3,7 +3,8 @@
 import logging
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.client.transport.outage import log
+from paxos_rsm.client.transport.outage import Outage, log
+from paxos_rsm.rpc.failures import NO_LOGIN
 
 
 async def test_one_line_when_no_server_can_be_reached_and_one_when_it_works_again(caplog):
@@ -22,3 +23,11 @@ async def test_one_line_when_no_server_can_be_reached_and_one_when_it_works_agai
         for ring in rings:
             ring.succeeded()
         assert caplog.messages[1:] == [f"a server can be reached again: {rings[0].current}"]
+
+
+def test_a_refused_login_is_not_reported_as_an_unreachable_server(caplog):
+    caplog.set_level(logging.WARNING, log.name)
+    Outage().begin(["a:1"], f"a:1: INVALID_ARGUMENT: {NO_LOGIN} 'ann'")
+    [said] = caplog.messages
+    assert "refused" in said
+    assert "reached" not in said
