@@ -5,17 +5,24 @@ Importing this module makes the stubs from the proto file, with the installed gr
 """
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
+from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+import google.protobuf  # noqa: F401 (imported while sys.path is complete)
 import grpc
+import grpc_tools.protoc  # noqa: F401
 
 __all__ = ["ECHO_INITIAL", "ECHO_TRAILING", "SLEEP_MS", "TestService", "add_to_server", "messages"]
 
 messages: Any
 _services: Any
-messages, _services = grpc.protos_and_services("tests/interop/test_service.proto")
+# grpcio-tools searches sys.path for the file, and accepts only ASCII there.
+with chdir(Path(__file__).parents[2]), patch("sys.path", [".", *filter(str.isascii, sys.path)]):
+    messages, _services = grpc.protos_and_services("tests/interop/test_service.proto")
 add_to_server = _services.add_TestServiceServicer_to_server
 
 ECHO_INITIAL = "x-grpc-test-echo-initial"
