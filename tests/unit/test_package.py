@@ -68,6 +68,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     assert util == {
         "addresses",
         "arguments",
+        "clean_up",
         "key_ranges",
         "loop_clock",
         "os",
@@ -75,6 +76,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
         "os.process",
         "protobuf",
         "structs",
+        "tasks",
         "text_files",
         "varint",
     }
