@@ -79,20 +79,29 @@ async def disrupt(world, cluster, kv, time):
             await kv.move_leader(successor, timeout_s=1.0)
 
 
-async def watch_one_lease(world, kv, time, key):
+def last_arming(cluster, lease):
+    timers = (each.replica.timers._watched.get(lease.id) for each in cluster.replicas.values())
+    return max((timer.armed for timer in timers if timer), default=0)
+
+
+async def watch_one_lease(world, cluster, kv, time, key):
     """Grants a lease, renews it for a while by stream, and checks when its key disappears."""
     await world.sleep(world.random.uniform(0, 2))
-    sent_at = world.now - time.down_s
+    sent_at, may_be_resent = world.now - time.down_s, False
     lease = await kv.grant(TTL_S)
     with suppress(LeaseNotFound):
         await kv.put(key, "", lease=lease.id)
         for _ in range(world.random.choice((0, 1, 4))):
             await world.sleep(world.random.choice((0.1, 1.0, 2.0)))
-            asked_at = world.now - time.down_s
+            began, asked_at = world.now, world.now - time.down_s
             if await kv._core.keep_alives.renew(lease.id):
                 sent_at = asked_at
-    worked_s = time.worked_s
+            may_be_resent |= world.now - began > PROBE_S
+    worked_s, armed = time.worked_s, last_arming(cluster, lease)
     while True:
+        # The first copy of a resent renewal may arrive when its server is reachable again, and renews the lease.
+        if may_be_resent and last_arming(cluster, lease) > armed:
+            worked_s, armed = time.worked_s, last_arming(cluster, lease)
         age_s = time.worked_s - worked_s
         if not await kv.get(key):
             break
@@ -106,9 +115,9 @@ async def long_leases(world, work_s):
     """The random faults end after ``work_s``. The disruptions continue until the last lease has ended."""
 
     async def hold(key):
-        await watch_one_lease(world, kv, time, key)
+        await watch_one_lease(world, cluster, kv, time, key)
         while world.now < work_s:
-            await watch_one_lease(world, kv, time, key)
+            await watch_one_lease(world, cluster, kv, time, key)
 
     async def heal_later():
         await world.sleep(work_s)
