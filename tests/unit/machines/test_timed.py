@@ -6,7 +6,7 @@ import math
 import pytest
 
 from examples.work_queue import WorkQueue
-from paxos_rsm.machines.base import CLOCK, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
 from tests.stage import simulated, staged
 
 AT = Position(1, 0)
@@ -20,6 +20,25 @@ def test_a_job_returns_exactly_at_its_deadline_also_after_a_restore():
     for time_ms, job in ((499, b""), (500, b"1 caf\xe9 \xc3\xa9")):
         restored.time_out([Timeout(CLOCK, time_ms)], AT)
         assert restored.apply(b"take 500", AT) == job
+
+
+def test_deadlines_added_in_an_upgrade_wait_for_the_version_and_then_catch_up():
+    class Upgraded(WorkQueue):
+        code_version = 2
+
+        def next_deadline_ms(self):
+            return super().next_deadline_ms() if self.cluster_version >= 2 else None
+
+    queue = Upgraded()
+    queue.apply(b"put a", AT)
+    queue.apply(b"take 500", AT)
+    queue.time_out([Timeout(CLOCK, 900)], AT)
+    assert queue.taken
+    assert not queue.take_timers()
+    queue.time_out([Timeout(VERSION, 2)], AT)
+    (timer,) = queue.take_timers()
+    queue.time_out([Timeout(CLOCK, timer.due_ms)], AT)
+    assert not queue.taken
 
 
 @simulated
