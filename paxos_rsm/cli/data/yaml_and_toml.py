@@ -71,7 +71,7 @@ def _read_yaml(text: str) -> Any:
         parts = (error.context, error.context_mark), (error.problem, error.problem_mark)
         causes = (f"{cause} in line {mark.line + 1}" for cause, mark in parts if cause and mark)
         raise ValueError(f"invalid YAML: {', '.join(causes)}") from None
-    except (yaml.YAMLError, OverflowError) as error:  # a control character, or a \U escape beyond Unicode
+    except (yaml.YAMLError, OverflowError, ValueError) as error:  # a control character, or a bad \U escape
         raise ValueError(f"invalid YAML: {error}") from None
     if len(documents) > 1:
         raise ValueError(f"it has {len(documents)} documents; put each in a separate file")

@@ -59,7 +59,7 @@ def test_an_invalid_file_is_refused_with_its_cause(server):
         **dict.fromkeys(("a: !secret x", "!key a: x", "a: !!python/name:os.getcwd", "a: !!str [x]"), "tag"),
         **dict.fromkeys(("a: 1\na: 2", "<<: {a: 1, a: 2}", "<<: {a: 1}\n<<: {a: 2}"), "duplicate"),
         **dict.fromkeys(("A=1", "- a", "# a comment"), "JSON, YAML and TOML"),
-        **dict.fromkeys(("a: \x07", 'a: "\\UFFFFFFFF"', "a: *b"), "invalid YAML"),
+        **dict.fromkeys(("a: \x07", 'a: "\\UFFFFFFFF"', 'a: "\\U00110000"', "a: *b"), "invalid YAML"),
         "a: 1\n---\nb: 2": "2 documents",
         "a:\n\tb: 1": "line 2",
         "a: {{ name }}": "template",
