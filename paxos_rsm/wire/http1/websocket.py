@@ -76,6 +76,9 @@ class _Websocket:
         tasks = [start_task(work) for work in (self._read(), self._write(answer(self._received())))]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError as error:
+            error.__traceback__ = None  # since Python 3.14, a frame of wait() forms a cycle with this task
+            raise
         finally:
             for task in tasks:
                 task.cancel()
