@@ -313,7 +313,8 @@ async def check_recovery(world, scenario, writes, monitor, backlog_bytes, locks)
         f"leader changes {monitor.leader_changes}, snapshots {snapshots}; bytes per useful byte on links/in logs: "
         + ", ".join(f"{name} {links:.2f}/{log:.2f}" for name, (links, log) in ratios.items())
     )
-    world.note("overload", report)
+    for figure in report.removeprefix(f"{scenario}: ").split("; "):  # a trace cuts off long lines
+        world.note("overload", figure)
     assert not (lost and scenario.must_keep_locks), f"bystanders suffer from {report}"
     assert took_s <= limit_s, f"late recovery from {report}"
     if backlog_bytes >= RATIO_FROM_BYTES and not monitor.leader_changes:
