@@ -158,7 +158,8 @@ def _load_dump(data):
 
 
 TARGETS = (
-    Target("object-dump", _make_dump, _load_dump, (ValueError,), is_proto=False),
+    # The machine also turns a RecursionError into a refusal (tests/unit/objects/test_documented_limits.py).
+    Target("object-dump", _make_dump, _load_dump, (ValueError, RecursionError), is_proto=False),
     _object_calls("object-call", Inventory),
     _object_calls("object-encodings", Board),
     _object_calls("object-old-encodings", Board, OldDrawnCalls),

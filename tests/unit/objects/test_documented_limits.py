@@ -125,6 +125,15 @@ def test_a_value_of_a_hundred_levels_is_dumped_and_loaded(attribute):
     assert target.digest() == source.digest()
 
 
+def test_a_dump_that_is_too_deep_to_parse_is_refused():
+    machine = with_effects(Chains)
+    call(machine, "store", "frozen", 2)
+    before = machine.query(DUMP)
+    [answer] = execute(machine, list(load_calls("[" * 100_000)))
+    assert b"has not changed" in answer
+    assert machine.query(DUMP) == before
+
+
 @pytest.mark.parametrize(("size", "expected"), [(63 << 10, "a"), (65 << 10, "b")])
 def test_only_a_constant_larger_than_64_kib_changes_with_the_code(size, expected):
     def machine_with(letter):
