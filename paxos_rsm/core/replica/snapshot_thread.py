@@ -12,6 +12,11 @@ from paxos_rsm.util.os.threads import in_thread
 
 SLICE_S = 0.005
 """Seconds of serializing at a time. A client's command is delayed by about as much at most."""
+PIECE_BYTES = 4 << 20
+"""Bytes at which a piece ends early, so that a faster processor needs no more memory.
+
+Smaller pieces would slow down the snapshots of a busy server, which keeps its log in memory meanwhile.
+"""
 
 
 class SnapshotThread:
@@ -61,16 +66,17 @@ class SnapshotThread:
             self._ask_turn()
 
     def cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
-        """Joins the slices into pieces that each take about SLICE_S of CPU time to serialize."""
+        """Joins the slices into pieces that each take about SLICE_S of CPU time to serialize, or reach PIECE_BYTES."""
         parts: list[bytes] = []
-        started = thread_time()
+        size, started = 0, thread_time()
         for part in slices:
             parts.append(part)
+            size += len(part)
             self._serializing_s = thread_time() - started
-            if self._serializing_s >= SLICE_S:
+            if self._serializing_s >= SLICE_S or size >= PIECE_BYTES:
                 yield b"".join(parts)
                 parts = []
-                started = thread_time()
+                size, started = 0, thread_time()
         yield b"".join(parts)
 
     async def close(self) -> None:

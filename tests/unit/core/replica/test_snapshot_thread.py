@@ -5,7 +5,8 @@ import gc
 import threading
 import time
 
-from paxos_rsm.core.replica.snapshot_thread import SLICE_S, SnapshotThread
+from paxos_rsm.core.replica import snapshot_thread
+from paxos_rsm.core.replica.snapshot_thread import PIECE_BYTES, SLICE_S, SnapshotThread
 
 
 async def test_reading_the_state_pauses_after_a_time_slice_for_as_long_as_the_slice():
@@ -25,6 +26,16 @@ async def test_reading_the_state_pauses_after_a_time_slice_for_as_long_as_the_sl
     await done.wait()
     assert time.monotonic() - walked_at >= SLICE_S
     assert list(pieces) == [b"d"]
+    await thread.close()
+
+
+async def test_pieces_stay_small_on_a_fast_processor(monkeypatch):
+    monkeypatch.setattr(snapshot_thread, "thread_time", lambda: 0.0)
+    thread = SnapshotThread(lambda: None, lambda error: None)
+    slices = [bytes([number]) * (PIECE_BYTES // 4) for number in range(9)]
+    pieces = list(thread.cut(iter(slices)))
+    assert list(map(len, pieces)) == [PIECE_BYTES, PIECE_BYTES, PIECE_BYTES // 4]
+    assert b"".join(pieces) == b"".join(slices)
     await thread.close()
 
 
