@@ -5,7 +5,7 @@ written since are visited, too.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
 
@@ -13,10 +13,22 @@ from sortedcontainers import SortedList
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.kv.change_log import ChangeLog
-from paxos_rsm.machines.kv.records import Record
+from paxos_rsm.machines.kv.records import KEY, VALUE, Record
 
 BATCH_RECORDS = 500
 """Number of keys or changes to visit for one batch. This takes less than a millisecond."""
+BATCH_BYTES = 256 * 1024
+"""Maximum bytes of keys and values in a batch that will be serialized, unless it has only one record."""
+
+
+def split_large(batches: Iterable[list[Record]]) -> Iterator[list[Record]]:
+    """Splits the batches above BATCH_BYTES, so that serializing one takes little memory and time."""
+    for records in batches:
+        half = len(records) // 2
+        if half and sum([len(each[KEY]) + len(each[VALUE]) for each in records]) > BATCH_BYTES:
+            yield from split_large((records[:half], records[half:]))
+        else:
+            yield records
 
 
 class StoreView:
@@ -47,13 +59,14 @@ class StoreView:
 
     def base(self) -> Iterator[list[Record]]:
         """Yields each key's version at the latest compaction, in key order, in batches. Some may be empty."""
-        return self.range(b"", None, self.compacted_revision) if self.compacted_revision > 1 else iter(())
+        if self.compacted_revision > 1:
+            yield from split_large(self.range(b"", None, self.compacted_revision))
 
     def log(self) -> Iterator[list[Record]]:
         """Yields the changes after the compaction in order, in batches."""
         for start in range(self.first, self._end, BATCH_RECORDS):
             self._require_open()
-            yield self._log.between(start, min(start + BATCH_RECORDS, self._end))
+            yield from split_large([self._log.between(start, min(start + BATCH_RECORDS, self._end))])
 
     def range(self, key: bytes, end: bytes | None, revision: int) -> Iterator[list[Record]]:
         """Yields the records from ``key`` up to ``end`` at ``revision`` in key order. Some batches may be empty."""
