@@ -17,12 +17,10 @@ from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import MOD, Record
 from paxos_rsm.machines.kv.types import COMPACTED, FUTURE_REVISION, KvError
+from paxos_rsm.services.pace import paced
 
 RECORD = Struct(">IIqqqq")
 """Header of a record: sizes of key and value, create and mod revision, version, lease. Key and value follow."""
-
-SLICE_BYTES = 32 * 1024
-"""Size of a slice: half a millisecond of records, or one slice of a snapshot."""
 
 
 def revision_error(machine: KeyValueMachine, revision: int) -> KvError | None:
@@ -55,13 +53,11 @@ def _packed(batches: Iterable[list[Record]], last: int) -> Iterator[bytes]:
 
 
 async def hash_of(pieces: Iterable[bytes]) -> int:
-    """Returns the CRC-32 of the joined ``pieces``. Lets other tasks run at empty ones."""
-    checksum = size = 0
-    for piece in pieces:
+    """Returns the CRC-32 of the joined ``pieces``. Lets other tasks run at empty ones, and every few milliseconds."""
+    checksum = 0
+    async for piece in paced(pieces):
         checksum = crc32(piece, checksum)
-        size += len(piece)
-        if not piece or size >= SLICE_BYTES:
-            size = 0
+        if not piece:
             await asyncio.sleep(0)
     return checksum
 

@@ -1,6 +1,24 @@
 """Spreads long work over the iterations of the event loop."""
 
 import asyncio
+from collections.abc import AsyncIterator, Iterable
+from time import thread_time
+from typing import TypeVar
+
+STEP_S = 0.005
+"""Seconds of CPU time after which :func:`paced` lets other tasks run."""
+
+T = TypeVar("T")
+
+
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """Yields the items, and pauses every STEP_S. A pause after each item would starve the caller on a busy server."""
+    started = thread_time()
+    for item in items:
+        yield item
+        if thread_time() - started >= STEP_S:
+            await asyncio.sleep(0)
+            started = thread_time()
 
 
 class Pace:

@@ -13,7 +13,7 @@ from paxos_rsm.util.os.threads import in_thread
 SLICE_S = 0.005
 """Seconds of serializing at a time. A client's command is delayed by about as much at most."""
 PIECE_BYTES = 4 << 20
-"""Bytes at which a piece ends early, so that a faster processor needs no more memory.
+"""Bytes at which a piece ends early. This limits the memory that a snapshot needs on a fast processor.
 
 Smaller pieces would slow down the snapshots of a busy server, which keeps its log in memory meanwhile.
 """

@@ -36,7 +36,7 @@ from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.store_snapshot import REVISION_MAX, Restored
 from paxos_rsm.machines.kv.types import HALVE_LATER, SetRules
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
-from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView, split_large
+from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView, split_by_bytes
 from paxos_rsm.services.kv_codec import fill_kv, permission_to_pb
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 
@@ -327,7 +327,7 @@ class DatabaseWriter:
         base = self._base
         last_revision = position = 0
         base_batches = (base[at : at + BATCH_RECORDS] for at in range(0, len(base), BATCH_RECORDS))
-        for records in chain(split_large(base_batches), self._view.log()):
+        for records in chain(split_by_bytes(base_batches), self._view.log()):
             items = []
             for record in records:
                 revision = record[MOD]

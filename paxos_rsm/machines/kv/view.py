@@ -21,12 +21,12 @@ BATCH_BYTES = 256 * 1024
 """Maximum bytes of keys and values in a batch that will be serialized, unless it has only one record."""
 
 
-def split_large(batches: Iterable[list[Record]]) -> Iterator[list[Record]]:
+def split_by_bytes(batches: Iterable[list[Record]]) -> Iterator[list[Record]]:
     """Splits the batches above BATCH_BYTES, so that serializing one takes little memory and time."""
     for records in batches:
         half = len(records) // 2
         if half and sum([len(each[KEY]) + len(each[VALUE]) for each in records]) > BATCH_BYTES:
-            yield from split_large((records[:half], records[half:]))
+            yield from split_by_bytes((records[:half], records[half:]))
         else:
             yield records
 
@@ -60,13 +60,13 @@ class StoreView:
     def base(self) -> Iterator[list[Record]]:
         """Yields each key's version at the latest compaction, in key order, in batches. Some may be empty."""
         if self.compacted_revision > 1:
-            yield from split_large(self.range(b"", None, self.compacted_revision))
+            yield from split_by_bytes(self.range(b"", None, self.compacted_revision))
 
     def log(self) -> Iterator[list[Record]]:
         """Yields the changes after the compaction in order, in batches."""
         for start in range(self.first, self._end, BATCH_RECORDS):
             self._require_open()
-            yield from split_large([self._log.between(start, min(start + BATCH_RECORDS, self._end))])
+            yield from split_by_bytes([self._log.between(start, min(start + BATCH_RECORDS, self._end))])
 
     def range(self, key: bytes, end: bytes | None, revision: int) -> Iterator[list[Record]]:
         """Yields the records from ``key`` up to ``end`` at ``revision`` in key order. Some batches may be empty."""

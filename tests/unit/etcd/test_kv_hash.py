@@ -1,10 +1,12 @@
 """Hashes of the state: what they depend on, and that they are computed in slices."""
 
 import asyncio
+from itertools import count
 
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import COMPACTED, FUTURE_REVISION, Compact, DeleteRange, Put
+from paxos_rsm.services import pace
 from paxos_rsm.services.kv_codec import KvCodec
 
 
@@ -55,7 +57,8 @@ def test_which_revisions_can_be_hashed_follows_etcd():
     assert answers == {-1: None, 0: None, 1: COMPACTED, 3: None, 4: None, 6: None, 7: FUTURE_REVISION}
 
 
-async def test_hashing_yields_to_other_tasks_and_ignores_their_writes():
+async def test_hashing_yields_to_other_tasks_and_ignores_their_writes(monkeypatch):
+    monkeypatch.setattr(pace, "thread_time", count().__next__)
     puts = [Put(b"%05d" % number, b"v") for number in range(5_000)]
     machine, same = machine_of(*puts), machine_of(*puts)
     expected = await hash_at(same, 0)
@@ -73,6 +76,18 @@ async def test_hashing_yields_to_other_tasks_and_ignores_their_writes():
     writer.cancel()
     assert turns >= 5
     assert machine.revision == 5_001 + turns
+
+
+async def test_hashing_pauses_by_cpu_time_and_not_after_each_large_value(monkeypatch):
+    monkeypatch.setattr(pace, "thread_time", count(step=pace.STEP_S / 20).__next__)
+    value = bytes(300_000)
+    hashing = asyncio.create_task(hash_at(machine_of(*[Put(b"a", value)] * 100), 0))
+    turns = 0
+    while not hashing.done():
+        turns += 1
+        await asyncio.sleep(0)
+    await hashing
+    assert 4 <= turns <= 7
 
 
 async def test_a_snapshot_generator_is_read_at_once_and_the_hash_ignores_chunk_boundaries():
