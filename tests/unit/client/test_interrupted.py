@@ -10,6 +10,9 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm.client import core
+from paxos_rsm.client.coordination.view import AsyncLiveView
+from paxos_rsm.client.kv.txn import TxnBuilder
+from paxos_rsm.client.watches.watch import AsyncWatch
 from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.testing import InProcessCluster
 from tests.stage import simulated, staged
@@ -50,6 +53,14 @@ async def test_cancelling_a_program_at_any_step_leaves_no_lease_or_watch(program
             while await interrupted(work(), at):
                 await until_nothing_is_left(kv)
                 at += 1
+
+
+@pytest.mark.parametrize("kind", [AsyncLiveView, AsyncWatch, TxnBuilder])
+def test_an_object_whose_constructor_was_interrupted_is_deleted_silently(kind, monkeypatch):
+    errors = []
+    monkeypatch.setattr(sys, "unraisablehook", errors.append)
+    kind.__new__(kind)
+    assert not errors
 
 
 def started(*program):
