@@ -47,7 +47,8 @@ async def watches(site, number):
 
 
 async def logins(site, number):
-    await site.log_in(number)
+    """Limits the rate, because the table of tokens keeps the capacity for the logins of one TTL."""
+    await asyncio.gather(site.log_in(number), asyncio.sleep(0.04))
 
 
 async def users(site, number):
