@@ -53,7 +53,7 @@ def _packed(batches: Iterable[list[Record]], last: int) -> Iterator[bytes]:
 
 
 async def hash_of(pieces: Iterable[bytes]) -> int:
-    """Returns the CRC-32 of the joined ``pieces``. Lets other tasks run at empty ones, and every few milliseconds."""
+    """Returns the CRC-32 of the joined ``pieces``. Pauses after each empty piece, and every few milliseconds."""
     checksum = 0
     async for piece in paced(pieces):
         checksum = crc32(piece, checksum)

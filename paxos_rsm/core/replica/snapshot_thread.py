@@ -13,7 +13,7 @@ from paxos_rsm.util.os.threads import in_thread
 SLICE_S = 0.005
 """Seconds of serializing at a time. A client's command is delayed by about as much at most."""
 PIECE_BYTES = 4 << 20
-"""Bytes at which a piece ends early. This limits the memory that a snapshot needs on a fast processor.
+"""Approximate maximum bytes of a piece. With only a time limit, a fast processor would build very large pieces.
 
 Smaller pieces would slow down the snapshots of a busy server, which keeps its log in memory meanwhile.
 """
@@ -66,7 +66,7 @@ class SnapshotThread:
             self._ask_turn()
 
     def cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
-        """Joins the slices into pieces that each take about SLICE_S of CPU time to serialize, or reach PIECE_BYTES."""
+        """Joins the slices into pieces. A piece ends after SLICE_S of CPU time, or when it reaches PIECE_BYTES."""
         parts: list[bytes] = []
         size, started = 0, thread_time()
         for part in slices:

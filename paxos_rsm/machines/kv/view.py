@@ -22,7 +22,7 @@ BATCH_BYTES = 256 * 1024
 
 
 def split_by_bytes(batches: Iterable[list[Record]]) -> Iterator[list[Record]]:
-    """Splits the batches above BATCH_BYTES, so that serializing one takes little memory and time."""
+    """Splits batches larger than BATCH_BYTES, so that serializing one takes little memory and time."""
     for records in batches:
         half = len(records) // 2
         if half and sum([len(each[KEY]) + len(each[VALUE]) for each in records]) > BATCH_BYTES:
