@@ -42,7 +42,7 @@ class ChunkRequests:
         """By first slot."""
         self._sent = 0
         """Number of requests so far."""
-        self._round_trip_ticks = round_trip_ticks
+        self.round_trip_ticks = round_trip_ticks
         """Not measured here, because a chunk may answer a request of an earlier catch-up."""
         self._window = FetchWindow(peer, parts_min=1)
 
@@ -80,7 +80,7 @@ class ChunkRequests:
         self._chunk_slots = max(1, len(entries) * self._chunk_bytes // size)
         # One entry may be larger than a chunk.
         self._window.parts_max = CHUNKS_MAX * self._chunk_bytes // max(size, self._chunk_bytes)
-        self._window.count_arrival(now, self._round_trip_ticks)
+        self._window.count_arrival(now, self.round_trip_ticks)
         return True
 
     def _put_back(self, slots: SlotRange) -> None:

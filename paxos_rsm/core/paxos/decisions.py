@@ -153,8 +153,8 @@ class Decisions:
         self._progress_at = core.now  # also for a duplicate, because it has delayed the requested chunks
         if message.entries and not requests.arrived(message.entries, core.now):
             return
-        # A near peer gets one request at a time.
-        if message.entries and core.rtts.ticks_to(sender):
+        # A near peer gets one request at a time. If it only seemed near, start again with its measured round trip.
+        if message.entries and requests.round_trip_ticks and core.rtts.ticks_to(sender):
             self._request_more(requests)
             if not requests.is_complete:
                 return

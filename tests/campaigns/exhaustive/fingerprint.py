@@ -50,7 +50,7 @@ FIELDS = {
         unused="_progress_at _backoff_ticks",
     ),
     "ChunkRequests": Fields(
-        "peer _chunk_slots _unrequested _in_flight _sent", constant="_chunk_bytes _round_trip_ticks _window"
+        "peer _chunk_slots _unrequested _in_flight _sent", constant="_chunk_bytes round_trip_ticks _window"
     ),
     "Proposer": Fields("ballot _refusals preparing leading phase", constant="_core _acceptor _decisions"),
     "Preparing": Fields(

@@ -47,4 +47,16 @@ REGRESSIONS = (
         why="the simulator expects a process to recognise the clone of a server that it has never met",
         tests=("tests/unit/lab/sim/test_copies.py::test_a_stale_vote_does_not_make_a_new_process_a_witness",),
     ),
+    Mutant(
+        name="catch-up-keeps-an-unmeasured-round-trip",
+        at="core.paxos.decisions:Decisions.caught",
+        old="requests.round_trip_ticks",
+        new="True",
+        rule="liveness",
+        why="a catch-up that began before the first measurement never has more than two chunks in flight",
+        tests=(
+            "tests/unit/core/paxos/test_peer_rtts.py"
+            "::test_a_catch_up_that_begins_before_the_round_trip_is_measured_fills_the_link",
+        ),
+    ),
 )

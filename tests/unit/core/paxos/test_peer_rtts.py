@@ -314,3 +314,16 @@ def test_a_new_leader_does_not_compare_a_learner_with_its_own_old_log(monkeypatc
             break
     assert 4 in leader.configuration.nodes
     assert learner.decided_through >= cluster.nodes[1].decided_through
+
+
+@pytest.mark.slow
+def test_a_catch_up_that_begins_before_the_round_trip_is_measured_fills_the_link():
+    cluster = NarrowLinks(SATELLITE, chunk_ticks=1)
+    cluster.leave_behind(60)
+    cluster.nodes[3].note_round_trips({})
+    for _ in range(10 * T):
+        if not cluster.chunks:
+            cluster.tick()
+    assert cluster.chunks == 1
+    cluster.place(SATELLITE)
+    cluster.catch_up(12 * SATELLITE)
