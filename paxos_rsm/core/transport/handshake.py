@@ -17,7 +17,8 @@ compare the other's Hello with what they remember (:class:`PeerBook`):
   about it, so its stream is accepted. Its votes do not count (``paxos``).
 
 Only a running peer that has heard the later process or record can recognise a copy. So a server that was refused as
-one records that in its identity.
+one records that in its identity. A copy refuses a member that was added later until that member knows a
+configuration, so such a peer cannot recognise the copy before then.
 
 After a *fatal* refusal the refused server should stop: its directory must never vote again, or it has no data yet and
 the cluster does not want it. Other refusals are repeated at each attempt until an operator fixes the cause, so that a

@@ -40,6 +40,8 @@ class Copies(Losses):
         seen = peer.seen[server.node]
         if server.is_old:
             return False  # its version reports neither boots nor log records
+        if peer.hello().joining:
+            return False  # a copy from before its addition neither dials it nor accepts its stream
         saw_later_boot = seen.boot_count > copy.boot_count
         return saw_later_boot or (seen.votes is not None and self._oracle.is_missing(copy.model, seen.votes))
 

@@ -1,11 +1,13 @@
 """The simulator's copies of disks. tests/campaigns/mutants/catalogue/copies.py has the bugs that they must show."""
 
 from collections import Counter
+from dataclasses import replace
 
-from paxos_rsm.core.paxos.messages import Envelope
+from paxos_rsm.core.paxos.configuration_changes import AddMember
+from paxos_rsm.core.paxos.messages import CatchUpReply, Envelope
 from paxos_rsm.lab.sim.simulation import run_seed
 from tests.support.forms import long_only
-from tests.unit.lab.sim.helpers import answered, busy_follower, play, quiet, the_leader
+from tests.unit.lab.sim.helpers import answered, busy_follower, play, quiet, the_leader, until
 
 
 @long_only
@@ -45,3 +47,28 @@ def test_a_stale_vote_does_not_make_a_new_process_a_witness():
 
     simulation.nemesis._start_clone(voter, copy)
     assert not simulation.nemesis._is_witness(leader, voter, copy)
+
+
+def test_a_new_member_is_a_witness_only_after_it_has_learned_a_configuration():
+    """Until then, a copy from before its addition neither dials it nor accepts its stream."""
+    simulation, voter = busy_follower(change=0.001)
+    leader, added, copy = the_leader(simulation), simulation.servers[4], voter.copy()
+    voter.kill()
+    voter.boot()
+    play(simulation, 10)
+
+    simulation.network.loses = lambda sender, message: type(message) is CatchUpReply
+    change = AddMember(replace(added.introduction, member_id=204))
+    leader.feed(leader.replica.member_requests.ask, 5, change, lambda outcome: None)
+    play(simulation, 5)
+    simulation.nemesis.start_added(leader.configuration)
+    until(simulation, lambda: added.seen[voter.node].boot_count > copy.boot_count)
+    assert not simulation.nemesis._is_witness(added, voter, copy)
+
+    simulation.network.loses = None
+    until(simulation, lambda: added.formed)
+    assert simulation.nemesis._is_witness(added, voter, copy)
+    voter.put_back(copy)
+    simulation.network.introduce(voter, added)
+    assert not voter.up
+    assert "old copy" in voter.fatal_error
