@@ -174,7 +174,6 @@ async def test_the_log_stays_short_under_load_by_itself():
 
 
 async def test_concurrent_requests_share_a_snapshot_and_an_unchanged_state_gets_no_new_one(loop):
-    loop.replica.snapshot_policy.wants_first_snapshot = False  # a request would join that snapshot
     await write(loop, 3)
     first, second = await asyncio.gather(take_snapshot(loop), take_snapshot(loop))
     assert first == second
@@ -188,6 +187,22 @@ async def test_concurrent_requests_share_a_snapshot_and_an_unchanged_state_gets_
     await loop.stop()
     with pytest.raises(Unavailable):
         await take_snapshot(loop)
+
+
+async def test_a_requested_snapshot_has_the_commands_that_a_running_one_lacks(loop, monkeypatch):
+    keeper, held = loop.snapshots, []
+    with monkeypatch.context() as slow_disk:
+        slow_disk.setattr(keeper._host, "work_on_files", lambda *work: held.append(work))
+        await write(loop, 3)
+        keeper.take()
+        await write(loop, 3)
+    for work in held:
+        keeper._host.work_on_files(*work)
+    assert keeper.taking
+    applied_slot = loop.replica.machine.applied_slot
+    slot, size = await take_snapshot(loop)
+    assert slot >= applied_slot
+    assert size > 0
 
 
 async def test_a_fetched_snapshot_that_is_not_installed_is_offered_to_peers(parted, monkeypatch):
@@ -239,7 +254,8 @@ async def test_dropping_wrong_snapshots_keeps_one_that_is_fetched_meanwhile(part
     keeper.perform([copied(leader, late, slot, size)])
     assert keeper.taking
     await until(lambda: late.replica.machine.applied_slot == slot)
-    await taking
+    with pytest.raises(Unavailable, match="replacing"):
+        await taking
     assert [info.slot for info in keeper._store.infos()] == [slot]
 
 
@@ -275,7 +291,6 @@ async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf,
 
 
 async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(loop):
-    loop.replica.snapshot_policy.wants_first_snapshot = False  # a request would join that snapshot
     await write(loop, 3)
     before = loop.replica.machine.applied_slot
     taking = asyncio.ensure_future(take_snapshot(loop))
@@ -322,9 +337,9 @@ async def test_a_deletion_during_a_snapshot_does_not_delay_the_repair(monkeypatc
 
         with monkeypatch.context() as patch:
             patch.setattr(keeper._host, "work_on_files", lambda *job: work.append(job))
-            outcomes = []
+            outcomes, files_before = [], len(stage.host.files.names(SNAPSHOTS))
             keeper.take(outcomes.append)
-            work_until(lambda: len(stage.host.files.names(SNAPSHOTS)) == 2)
+            work_until(lambda: len(stage.host.files.names(SNAPSHOTS)) > files_before)
             stage.host.files.delete(SNAPSHOTS)
             check()
             work_until(lambda: outcomes)
