@@ -41,7 +41,9 @@ class Copies(Losses):
         if server.is_old:
             return False  # its version reports neither boots nor log records
         if peer.hello().joining:
-            return False  # a copy from before its addition neither dials it nor accepts its stream
+            known = self._oracle.governing(copy.model.decided_through + 1)
+            if known is None or known.configuration.by_member_id(peer.member_id) is None:
+                return False  # the copy neither dials this new member nor accepts its stream
         saw_later_boot = seen.boot_count > copy.boot_count
         return saw_later_boot or (seen.votes is not None and self._oracle.is_missing(copy.model, seen.votes))
 
