@@ -189,7 +189,8 @@ async def test_concurrent_requests_share_a_snapshot_and_an_unchanged_state_gets_
         await take_snapshot(loop)
 
 
-async def test_a_requested_snapshot_has_the_commands_that_a_running_one_lacks(loop, monkeypatch):
+async def begin_outdated_snapshot(loop, monkeypatch):
+    """Leaves a snapshot running that lacks the last three commands."""
     keeper, held = loop.snapshots, []
     with monkeypatch.context() as slow_disk:
         slow_disk.setattr(keeper._host, "work_on_files", lambda *work: held.append(work))
@@ -199,10 +200,28 @@ async def test_a_requested_snapshot_has_the_commands_that_a_running_one_lacks(lo
     for work in held:
         keeper._host.work_on_files(*work)
     assert keeper.taking
+
+
+async def test_a_requested_snapshot_has_the_commands_that_a_running_one_lacks(loop, monkeypatch):
+    await begin_outdated_snapshot(loop, monkeypatch)
     applied_slot = loop.replica.machine.applied_slot
     slot, size = await take_snapshot(loop)
     assert slot >= applied_slot
     assert size > 0
+
+
+async def test_a_request_fails_if_the_state_is_discarded_during_its_second_snapshot(loops, monkeypatch):
+    loop = loops[1]
+    await begin_outdated_snapshot(loop, monkeypatch)
+    write_snapshot = loop.snapshots._write_snapshot
+
+    def discard_and_write():
+        loop.snapshots.perform([DropSnapshots()])
+        return write_snapshot()
+
+    monkeypatch.setattr(loop.snapshots, "_write_snapshot", discard_and_write)
+    with pytest.raises(Unavailable, match="discarded"):
+        await take_snapshot(loop)
 
 
 async def test_a_fetched_snapshot_that_is_not_installed_is_offered_to_peers(parted, monkeypatch):
