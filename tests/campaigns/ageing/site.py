@@ -11,8 +11,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+from prometheus_client.parser import text_string_to_metric_families
+
 from paxos_rsm import AsyncClient
 from paxos_rsm.lab.local.cluster import SERVER_ARGUMENTS, LocalCluster
+from paxos_rsm.rpc.services import method_of
 from paxos_rsm.wire.channel import Channel
 from tests import calls
 from tests.campaigns.ageing.desk import Desk
@@ -127,7 +130,7 @@ class Site:
         text = await reader.read()
         writer.close()
         assert b"paxos_rsm_leases" in text, text[:200]
-        return sum(not line.startswith(b"#") for line in text.splitlines())
+        return count_series(text.partition(b"\r\n\r\n")[2].decode())
 
     async def _latency_ms(self):
         """Returns the fastest round of calls, because other work on the machine slows most of them."""
@@ -148,6 +151,21 @@ class Site:
             await kv.get("probe")
         fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def count_series(metrics):
+    """Counts the series that differ in more than the gRPC method. Fails on a method that the protos do not define.
+
+    A server adds about 17 series at its first call of a method, which depends on when a client moves to that server.
+    """
+    series = set()
+    for family in text_string_to_metric_families(metrics):
+        for name, labels, *_ in family.samples:
+            if "grpc_method" in labels:
+                method_of(f"{labels.pop('grpc_service')}/{labels.pop('grpc_method')}")
+                del labels["grpc_type"]
+            series.add((name, frozenset(labels.items())))
+    return len(series)
 
 
 def resident_bytes(pid):
