@@ -104,12 +104,12 @@ class Site:
         """Lets tokens, sessions and leases expire, and replaces the history and the log by a snapshot."""
         kv = self.client
         await kv.move_leader("n1")
+        for _ in range(5):  # before the wait, because servers keep entries until all peers have reported them
+            await kv.put("filler", bytes(SEGMENT_BYTES))
         await asyncio.sleep(TOKEN_S + 1)
         while await kv.leases():
             await asyncio.sleep(0.2)
-        for _ in range(2):  # servers keep two snapshots
-            for _ in range(5):
-                await kv.put("filler", bytes(SEGMENT_BYTES))
+        for _ in range(2):  # servers keep two snapshots, and an automatic one may contain the fillers
             await self.compact()
             for at in range(2):
                 await self.administer("Admin/TakeSnapshot", at=at)
