@@ -68,8 +68,8 @@ COMMANDS = (
     Mutant(
         name="failed-snapshot-exits-with-zero",
         at="cli.admin.snapshot:take",
-        old="raise failed",
-        new='click.echo(f"Error: {failed.message}", err=True)',
+        old='raise Failure("; ".join(failures))',
+        new='click.echo(f"Error: {failures}", err=True)',
         rule="a command that fails exits with an error",
         why="`snapshot take` prints that a server has failed, but a script sees success",
         tests=("tests/unit/cli/admin/test_snapshot.py::test_take_asks_every_server_and_fails_if_one_does",),
