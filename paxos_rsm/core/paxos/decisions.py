@@ -153,7 +153,8 @@ class Decisions:
         self._progress_at = core.now  # also for a duplicate, because it has delayed the requested chunks
         if message.entries and not requests.arrived(message.entries, core.now):
             return
-        # A near peer gets one request at a time. If it only seemed near, start again with its measured round trip.
+        # A near peer gets one request at a time. A distant peer counts as near until its round trip is measured.
+        # A catch-up that began before that measurement restarts below, so that its window can grow.
         if message.entries and requests.round_trip_ticks and core.rtts.ticks_to(sender):
             self._request_more(requests)
             if not requests.is_complete:
