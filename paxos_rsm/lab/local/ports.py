@@ -18,9 +18,12 @@ TRIES_MAX = 1_000
 
 def port_is_free(port: int, host: str = "127.0.0.1") -> bool:
     """Whether a server could listen on ``host:port`` now."""
+    return _can_listen(host, port, reuse_address=True)  # like the servers, ignore connections in TIME_WAIT
+
+
+def _can_listen(host: str, port: int, *, reuse_address: bool) -> bool:
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
-        # Like the servers, ignore old connections in TIME_WAIT.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, reuse_address)
         try:
             probe.bind((host, port))
             probe.listen()
@@ -47,10 +50,12 @@ class PortHolder:
             first = self._random.randrange(LOWEST, HIGHEST - count)
             row: list[int] = []
             for port in range(first, first + count):
-                if port in self._held or not port_is_free(port) or not self._try_hold(port):
+                if port in self._held or not self._try_hold(port):
                     break
                 row.append(port)
-            if len(row) == count:
+            # Reserve first, because a probe occupies its port and could stop another holder's server from starting.
+            # Avoid ports in TIME_WAIT, because the caller may bind without SO_REUSEADDR.
+            if len(row) == count and all(_can_listen("127.0.0.1", port, reuse_address=False) for port in row):
                 return row
             for port in row:
                 self._held.pop(port).close()
