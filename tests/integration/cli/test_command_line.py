@@ -153,10 +153,15 @@ def test_client_commands_run_on_windows_and_the_server_refuses(cluster):
     )
 
 
-def test_the_servers_of_the_cluster_command_end_with_it(tmp_path):
-    """The servers end even if the command is killed. After the next start, the data is still there."""
+@pytest.fixture
+def port():
+    """The first of two consecutive ports, which stay reserved while their server is down."""
     with PortHolder() as holder:
-        port = holder.take_row(2)[0]
+        yield holder.take_row(2)[0]
+
+
+def test_the_servers_of_the_cluster_command_end_with_it(tmp_path, port):
+    """The servers end even if the command is killed. After the next start, the data is still there."""
 
     def client(*line, scheme=""):
         return said(*line, "--endpoints", f"{scheme}127.0.0.1:{port}")
