@@ -1,4 +1,4 @@
-"""Uses what this release added for programs, as its documentation says. Stays as it is."""
+"""Uses the APIs that 0.7.0 added, as documented. Later releases must run this program unchanged."""
 
 import json
 import tempfile

@@ -67,7 +67,7 @@ def test_gives_up_where_every_port_is_taken(monkeypatch):
 
 
 def test_a_port_with_a_closed_connection_is_not_given_out(monkeypatch):
-    """A socket without SO_REUSEADDR cannot bind such a port."""
+    """A socket without SO_REUSEADDR cannot bind a port that has a connection in TIME_WAIT."""
     with PortHolder() as first, socket.create_server(("127.0.0.1", used := first.take(1)[0])) as server:
         with socket.create_connection(("127.0.0.1", used)) as client:
             server.accept()[0].close()  # the side that closes first enters TIME_WAIT
