@@ -18,7 +18,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, Self, TypeVar
-from weakref import WeakKeyDictionary, WeakMethod, WeakSet
+from weakref import WeakKeyDictionary, WeakMethod
 
 from paxos_rsm.errors import (
     ClientError,
@@ -28,6 +28,7 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
+from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.os.forks import after_fork, this_process
 from paxos_rsm.util.os.steady_clock import steady_s
 from paxos_rsm.util.tasks import as_future, start_task
@@ -115,7 +116,7 @@ class KeptAlive(abc.ABC):
         self._alarm: asyncio.TimerHandle | None = None
         """Reports the loss at the deadline. Only set while a keep-alive is not acknowledged."""
         self._in_flight: asyncio.Future[Any] | None = None
-        self._loop_leases: WeakSet[KeptAlive] | None = None
+        self._loop_leases: OrderedSet[KeptAlive] | None = None
         """The leases of its event loop, once it is granted."""
 
     async def __aenter__(self) -> Self:
@@ -248,7 +249,7 @@ class KeptAlive(abc.ABC):
         due = round((began + self.ttl_s * KEEP_ALIVE_SHARE) / step_s) * step_s
         self._timer = loop.call_at(min(max(due, now + SOON_S), began + self.ttl_s), self._keep_alive)
         if loop not in _kept:
-            _kept[loop] = WeakSet()
+            _kept[loop] = OrderedSet(weak=True)
             loop.call_later(CLOCK_CHECK_S, _check_clocks, loop, _slept_s(loop), now)
         self._loop_leases = _kept[loop]
         self._loop_leases.add(self)
@@ -343,7 +344,7 @@ class KeptAlive(abc.ABC):
             asked.cancel()
 
 
-_kept: WeakKeyDictionary[asyncio.AbstractEventLoop, WeakSet[KeptAlive]] = WeakKeyDictionary()
+_kept: WeakKeyDictionary[asyncio.AbstractEventLoop, OrderedSet[KeptAlive]] = WeakKeyDictionary()
 """The leases that each event loop keeps alive. One timer serves all of them."""
 
 
@@ -361,5 +362,5 @@ def _check_clocks(loop: asyncio.AbstractEventLoop, slept_before_s: float, checke
     loop.call_later(CLOCK_CHECK_S, _check_clocks, loop, slept_s, now)
     late_s, has_slept = now - checked_at - CLOCK_CHECK_S, slept_s - slept_before_s > SOON_S
     if late_s > SOON_S or has_slept:
-        for lease in list(_kept[loop]):
+        for lease in _kept[loop]:
             lease._timers_were_late(late_s if late_s > SOON_S else 0, has_slept)  # noqa: SLF001

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.tasks import as_future
 
 T = TypeVar("T")
@@ -24,13 +25,13 @@ class CleanUp:
     """Runs a client's clean-up work, which must survive the cancellation of its caller. ``close`` waits for it."""
 
     def __init__(self) -> None:
-        self._work: set[asyncio.Future[Any]] = set()
-        self.when_closed: set[Callable[[], None]] = set()
+        self._work: OrderedSet[asyncio.Future[Any]] = OrderedSet()
+        self.when_closed: OrderedSet[Callable[[], None]] = OrderedSet()
         """The client calls these when it is being closed."""
 
     def disown(self) -> None:
         """Forgets the parent's work after a fork."""
-        self._work, self.when_closed = set(), set()
+        self._work, self.when_closed = OrderedSet(), OrderedSet()
 
     def keep(self, work: Awaitable[T], then: Callable[[], object] = lambda: None) -> "asyncio.Future[T]":
         """Runs ``work`` in the background, and then calls ``then``. An unread exception of ``work`` is not logged."""

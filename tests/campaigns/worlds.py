@@ -82,16 +82,21 @@ programs = SimpleNamespace(**{name: partial(quietly, program) for name, program 
 """For the command line: ``paxos-rsm sim --program tests.campaigns.worlds:programs.store``."""
 
 
-def play(names, seeds, work_s=WORK_S, progress=lambda campaign: None):
-    """Plays each seed of each of these programs. Returns the campaign."""
+def planned(names, seeds, work_s, traced=False):
+    """Returns the simulator of these programs, and a run for each seed of each."""
     paths = {name: f"tests.campaigns.worlds:programs.{name}" for name in names}
     runs = (
         ProgramRun(seed, program=paths[name]).but(CHANGES.get(name, {})) for seed in seeds for name in names
     )
     plays = program_simulator(
-        {paths[name]: partial(quietly, PROGRAMS[name], work_s=work_s) for name in names}
+        {paths[name]: partial(quietly, PROGRAMS[name], work_s=work_s) for name in names}, traced=traced
     )
-    return run_campaign(plays, runs, jobs=cores(), failures_max=inf, progress=progress)
+    return plays, runs
+
+
+def play(names, seeds, work_s=WORK_S, progress=lambda campaign: None):
+    """Plays each seed of each of these programs. Returns the campaign."""
+    return run_campaign(*planned(names, seeds, work_s), jobs=cores(), failures_max=inf, progress=progress)
 
 
 def told(failures):

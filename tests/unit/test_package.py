@@ -71,6 +71,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
         "clean_up",
         "key_ranges",
         "loop_clock",
+        "ordered_set",
         "os",
         "os.forks",
         "os.process",

@@ -16,6 +16,7 @@ from paxos_rsm.core.replica.snapshot_keeper import SnapshotKeeper
 from paxos_rsm.core.wal.base import LogWriter
 from paxos_rsm.core.wal.files import SMALL_DISK
 from paxos_rsm.errors import StorageError
+from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.tasks import start_task
 
 log = logging.getLogger(__name__)
@@ -46,7 +47,7 @@ class FileWatch:
         self._from_thread = from_thread
         self._failed = failed
         self._task: asyncio.Task[None] | None = None
-        self._running_checks: set[asyncio.Future[None]] = set()
+        self._running_checks: OrderedSet[asyncio.Future[None]] = OrderedSet()
         self.is_log_waiting = self.disk_full = False
         self._marking: asyncio.Task[None] | None = None
         """Records in the data directory that it was refused as a copy, or that its log has forked."""

@@ -33,6 +33,7 @@ from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.services.identity import LOG_IN, Login, status_of
 from paxos_rsm.services.kv_codec import Request, command_from_request, fill_kv, request_from_pb, result_to_pb
 from paxos_rsm.services.own_sessions import OwnSessions
+from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -75,7 +76,7 @@ class LocalKv:
         self._hub = hub
         self.headers = calls.headers
         self.login = calls.login
-        self._watching: set[_UnreadChanges] = set()
+        self._watching: OrderedSet[_UnreadChanges] = OrderedSet()
         self.is_stopping = False
 
     # ---- writes ---------------------------------------------------------------------------------------------

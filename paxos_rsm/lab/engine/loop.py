@@ -143,6 +143,20 @@ class _Handle(asyncio.Handle):
     scheduled_by: int
 
 
+class _SimulatedTask(asyncio.Task[Any]):
+    """A task that knows its process and its position in the order of creation.
+
+    That position is also its hash, so sets of tasks, such as those of ``asyncio.wait``, have one order in every run.
+    """
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Any], serial: int, **options: Any) -> None:
+        self.serial, self.process = serial, CURRENT.get()
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        return self.serial
+
+
 class SimulatedLoop(base_events.BaseEventLoop):
     is_simulated = True  # tells lower layers that this loop has no real sockets and no eager tasks
 
@@ -304,11 +318,7 @@ class SimulatedLoop(base_events.BaseEventLoop):
     def _make_task(
         self, loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any], **options: Any
     ) -> "asyncio.Task[Any]":
-        """Creates a task that knows its process and its position in the order of creation."""
-        task = asyncio.Task(coroutine, loop=loop, **options)
-        task.serial = next(self._serial)  # type: ignore[attr-defined]
-        task.process = CURRENT.get()  # type: ignore[attr-defined]
-        return task
+        return _SimulatedTask(coroutine, next(self._serial), loop=loop, **options)
 
     def __del__(self, *_: object) -> None:
         """Does not warn: a simulated loop has nothing to close."""

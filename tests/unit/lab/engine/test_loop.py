@@ -27,6 +27,12 @@ async def tasks_that_wake_together_run_in_the_order_in_which_they_were_made(_wor
     assert order == list(range(50))
 
 
+async def the_order_of_a_set_of_tasks_does_not_depend_on_their_addresses(_world):
+    tasks = [asyncio.create_task(asyncio.sleep(0)) for _ in range(50)]
+    await asyncio.wait(tasks)
+    assert [task.serial for task in set(tasks)] == list({task.serial for task in tasks})
+
+
 async def a_program_that_polls_does_not_stop_the_clock(world):
     until = world.now + 0.01
     while world.now < until:  # noqa: ASYNC110 - polling is what is tested
@@ -78,6 +84,7 @@ def test_time_order_and_processes():
     play(
         an_hour_takes_no_time,
         tasks_that_wake_together_run_in_the_order_in_which_they_were_made,
+        the_order_of_a_set_of_tasks_does_not_depend_on_their_addresses,
         a_program_that_polls_does_not_stop_the_clock,
         a_killed_process_cannot_clean_up_and_is_started_again,
         a_frozen_process_goes_on_where_it_was,
