@@ -26,7 +26,18 @@ if _version_not_supported:
 
 
 class PaxosStub(object):
-    """Missing associated documentation comment in .proto file."""
+    """---- transport ---------------------------------------------------------------------------------------------
+
+    Every server opens a stream to every other server, and only sends on it. It receives on the streams of the others. A
+    stream begins with a handshake:
+
+    A                                   B
+    |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, boots, promise
+    |<------------ PeerReply{hello of B}|   or PeerReply{refusal}: wrong cluster, wiped, rolled back, removed
+    |-- PeerFrame{messages} ----------->|
+    |-- PeerFrame{messages} ----------->|   one frame has all messages that were waiting
+
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -62,7 +73,18 @@ class PaxosStub(object):
 
 
 class PaxosServicer(object):
-    """Missing associated documentation comment in .proto file."""
+    """---- transport ---------------------------------------------------------------------------------------------
+
+    Every server opens a stream to every other server, and only sends on it. It receives on the streams of the others. A
+    stream begins with a handshake:
+
+    A                                   B
+    |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, boots, promise
+    |<------------ PeerReply{hello of B}|   or PeerReply{refusal}: wrong cluster, wiped, rolled back, removed
+    |-- PeerFrame{messages} ----------->|
+    |-- PeerFrame{messages} ----------->|   one frame has all messages that were waiting
+
+    """
 
     def Stream(self, request_iterator, context):
         """Sends the messages of the caller. The only reply is one PeerReply, after which the stream stays open.
@@ -137,7 +159,18 @@ def add_PaxosServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Paxos(object):
-    """Missing associated documentation comment in .proto file."""
+    """---- transport ---------------------------------------------------------------------------------------------
+
+    Every server opens a stream to every other server, and only sends on it. It receives on the streams of the others. A
+    stream begins with a handshake:
+
+    A                                   B
+    |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, boots, promise
+    |<------------ PeerReply{hello of B}|   or PeerReply{refusal}: wrong cluster, wiped, rolled back, removed
+    |-- PeerFrame{messages} ----------->|
+    |-- PeerFrame{messages} ----------->|   one frame has all messages that were waiting
+
+    """
 
     @staticmethod
     def Stream(request_iterator,
