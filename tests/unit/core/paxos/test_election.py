@@ -53,6 +53,16 @@ def test_a_peer_that_is_silent_for_an_election_timeout_is_unreachable():
     assert mine.reach() == {1}
 
 
+def test_a_keepalive_is_not_a_pre_vote():
+    mine = election()
+    mine._core.now = mine.start_at
+    mine.alive(2)
+    mine.alive(3)
+    assert not mine.should_start(members(3))
+    mine.heartbeat(2, beat(alive=False))
+    assert mine.should_start(members(3))
+
+
 def test_a_link_needs_a_member_that_is_heard_and_hears_back():
     mine = election()
     mine.heartbeat(2, beat(reach=[2, 3]))
