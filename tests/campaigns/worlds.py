@@ -40,6 +40,7 @@ from tests.campaigns.programs.shared_state import barriers, groups, updates, vie
 from tests.campaigns.programs.store import members, store
 from tests.campaigns.programs.upgrades import upgrades
 from tests.campaigns.programs.watches import watches
+from tests.campaigns.programs.wrong_clock import wrong_clock
 
 WORK_S = float(os.environ.get("WORLD_SECONDS", "30"))
 """Simulated seconds with faults."""
@@ -51,7 +52,7 @@ PROGRAMS = {
         *(store, members, gateway, watches, events, leases, object_leases, locks, elections, identities),
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
-        *(object_time, upgrades, cancellations, seats, overload, long_leases),
+        *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock),
         *(barriers, groups, updates, views),
         *(
             examples.cashier,
@@ -71,6 +72,7 @@ PROGRAMS = {
 CHANGES = {"locks": {"drift": 0}, "object_leases": {"drift": 0}}
 """If clocks run at different speeds, two processes may both believe for a moment that they hold a lock."""
 CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"drift": 0, "clocks": 0}}
+CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}}
 
 
 async def quietly(program, world, work_s=WORK_S):

@@ -236,6 +236,7 @@ MESSAGES = {
         rng.random() < 0.5,
         has_backlog=rng.random() < 0.5,
         unapplied_slots=rng.getrandbits(rng.choice((0, 8, 64))),
+        day_ms=rng.getrandbits(rng.choice((0, 41, 63))),
     ),
     m.HeartbeatReply: lambda rng: m.HeartbeatReply(promise_or_none(rng), counter(rng), rng.random() < 0.5),
     m.CatchUp: lambda rng: m.CatchUp(number(rng), watermark(rng)),

@@ -28,6 +28,7 @@ Bugs of the storage thread are missing, too: the simulator has no threads. `make
 """
 
 from tests.campaigns.mutants.catalogue.access import ACCESS
+from tests.campaigns.mutants.catalogue.bad_members import BAD_MEMBERS
 from tests.campaigns.mutants.catalogue.client import CLIENT
 from tests.campaigns.mutants.catalogue.commands import COMMANDS
 from tests.campaigns.mutants.catalogue.copies import COPIES
@@ -72,6 +73,7 @@ MUTANTS = (
     *SNAPSHOTS,
     *STATES,
     *MEMBERS,
+    *BAD_MEMBERS,
     *PROGRAMS,
     *RUNNERS,
     *ACCESS,

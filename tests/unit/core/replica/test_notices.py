@@ -92,3 +92,15 @@ def test_strict_rules_start_once_the_objects_exist_and_survive_snapshots(kind):
         other.restore(snapshot)
         assert vars(other.objects["one"].object)["_journal"].is_strict is is_strict
         assert bool(other.strict_notices()) is not is_strict
+
+
+def test_a_time_that_is_ahead_keeps_its_speed_under_traffic():
+    """Each notice is applied one tick after it was made."""
+    machine, tick = ObjectMachine(Replicated()), 0
+    made = notices(machine, clock=SimpleNamespace(tick=1, now=lambda: tick, day_ms=lambda: 0))
+    machine.time_out([Timeout(CLOCK, 50_000)], Position(1, 0))
+    while tick < 1_000:
+        time_ms = made.time_ms()
+        tick += 1
+        machine.time_out([Timeout(CLOCK, time_ms)], Position(1, 0))
+    assert made.time_ms() == 59_000

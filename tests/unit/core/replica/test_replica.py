@@ -296,6 +296,25 @@ def test_a_notice_keeps_no_large_frame_out_of_the_log():
     assert client.sink.answers
 
 
+def test_the_leader_logs_its_time_before_forwarded_commands():
+    servers = Servers(3, notices=(notices := Notices(Timeout(CLOCK, 5))))
+    notices.time_ms = lambda: 9
+    node = servers[servers.elect()].node
+    servers.open(servers.others[0]).submit(1, b"a")
+    leaders, followers, command = map(decode_frame, split_frames(node.entry_at(node.decided_through).data))
+    assert [*leaders.timeouts, *followers.timeouts, *command.commands] == [(CLOCK, 9), (CLOCK, 5), b"a"]
+
+
+def test_the_leaders_time_keeps_no_large_forwarded_frame_out_of_the_log():
+    protocol = replace(SETTINGS, waiting_bytes_max=100, entry_bytes_max=100)
+    servers = Servers(3, protocol, notices=Notices(Timeout(CLOCK, 5)))
+    servers.elect()
+    client = servers.open(servers.others[0])
+    client.submit(1, bytes(100))  # only fits into an empty queue
+    servers.run(5)
+    assert client.sink.answers
+
+
 def test_the_leader_begins_a_new_form_without_a_command():
     servers = Servers(3, notices=(notices := Notices(Timeout(CLOCK, 5))))
     leader = servers.elect()

@@ -1,0 +1,86 @@
+"""One member's wall clock is wrong and jumps, while clients set deadlines through every member."""
+
+import asyncio
+import json
+import time
+from contextlib import suppress
+
+from paxos_rsm import AsyncClient, ClientError
+from paxos_rsm.machines.base import SimpleTimedMachine
+
+ERRORS_S = 0.7, 3, 60, 86_400
+TOLERANCE_MS = 1_100
+HOLD_MS = 2_000
+PAUSE_S = 0.3
+SETTLE_S = 3
+"""Seconds after which all members know a clock that was set back."""
+
+
+class Holds(SimpleTimedMachine):
+    """A command holds its name for HOLD_MS, and returns the time. A query says whether a name is free."""
+
+    def __init__(self):
+        self.until_ms = {}
+
+    def apply(self, command, at):
+        self.until_ms[command.decode()] = self.time_ms + HOLD_MS
+        return b"%d" % self.time_ms
+
+    def query(self, request):
+        return b"" if request.decode() in self.until_ms else b"free"
+
+    def next_deadline_ms(self):
+        return min(self.until_ms.values(), default=None)
+
+    def on_deadline(self, at):
+        self.until_ms = {name: until for name, until in self.until_ms.items() if until > self.time_ms}
+
+    def dump(self):
+        return json.dumps([self.cluster_version, self.time_ms, self.until_ms]).encode()
+
+    def load(self, state):
+        self.cluster_version, self.time_ms, self.until_ms = json.loads(state)
+
+
+async def hold(client, name):
+    """Checks a command's time and its deadline against the caller's clock, which must be right."""
+    called_ms = 1000 * time.time()
+    logged_ms = int(await client.submit(name))
+    assert called_ms - TOLERANCE_MS <= logged_ms <= 1000 * time.time() + TOLERANCE_MS, (
+        f"the logged time is {logged_ms - called_ms:+.0f} ms from the call"
+    )
+    assert await client.query(name, wait_s=60), "a deadline never ended"
+    assert 1000 * time.time() >= called_ms + HOLD_MS - TOLERANCE_MS, "a deadline ended early"
+
+
+async def wrong_clock(world, work_s):
+    """One wrong clock neither moves the logged time nor ends a deadline more than about a second early.
+
+    The clock is fast during the random faults, and slow afterwards. A slow clock may prevail at a server that has
+    restarted and has not heard every voter since.
+    """
+    cluster = await world.cluster(world.random.choice([3, 3, 4, 5]), Holds)
+    wrong = world.random.choice(list(cluster))
+
+    async def hold_during_faults(endpoint):
+        async with AsyncClient([endpoint], timeout_s=20) as client:
+            while world.now < work_s:
+                with suppress(ClientError):
+                    await hold(client, endpoint.encode())
+                await asyncio.sleep(PAUSE_S)
+
+    programs = [world.process(hold_during_faults, each) for each in cluster.endpoints]
+    while world.now < work_s:
+        wrong.machine.wall_offset_s = world.random.choice(ERRORS_S)
+        await world.sleep(world.random.uniform(0, 5))
+    await world.heal()
+    await asyncio.gather(*programs)
+
+    await cluster.wait_for_leader()
+    await world.sleep(SETTLE_S)
+    wrong.machine.wall_offset_s = -world.random.choice(ERRORS_S)
+    async with AsyncClient([cluster.endpoints[list(cluster).index(wrong)]], timeout_s=60) as client:
+        await world.sleep(15)  # long enough for a time that runs at 90% to fall behind
+        await hold(client, b"slow")
+        world.random.choice([each for each in cluster if each is not wrong]).kill()
+        await hold(client, b"slow while a voter is down")
