@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.lab.local.cluster import LocalCluster
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def cluster():
     with LocalCluster(3, proxied=True, options={"election-timeout": 3000}) as cluster:
         yield cluster

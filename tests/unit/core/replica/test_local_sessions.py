@@ -475,3 +475,16 @@ def test_the_leader_probes_for_resent_frames_because_its_full_gate_may_drop_them
     sessions.ticks.now += 5
     sessions.tick(5, is_queued=True)
     assert [decode_frame(each).first_seq for each in take(sessions)] == [4]
+
+
+def test_the_gap_of_a_new_frame_makes_a_lagging_follower_resend():
+    """The gate of objects reports only this gap, and drops the probe behind the frame."""
+    sessions, large = make(1 << 20, 64 << 20), bytes(1 << 20)
+    session, _ = opened(sessions)
+    session.submit(large, 1, 1)
+    sessions.note_forwarded()
+    session.submit(b"new", 2, 1)
+    sessions.resend_all(is_lagging=True)
+    assert take(sessions)[:-1] == [b"new"]
+    sessions.applied(Gap(NUMBER, 2, 1))
+    assert take(sessions) == [large, b"new"]

@@ -17,7 +17,7 @@ from paxos_rsm.core.paxos.ready import WriteAccepted
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Batch, split_frames
 from paxos_rsm.core.replica.replica import Effects
 from paxos_rsm.errors import InvariantViolation, Unavailable
-from paxos_rsm.machines.base import CLOCK, NewForm, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Timeout
 from tests.unit.core.replica.harness import SETTINGS, Client, Notices, Servers
 
 
@@ -297,12 +297,14 @@ def test_a_notice_keeps_no_large_frame_out_of_the_log():
 
 
 def test_the_leader_logs_its_time_before_forwarded_commands():
-    servers = Servers(3, notices=(notices := Notices(Timeout(CLOCK, 5))))
-    notices.time_ms = lambda: 9
-    node = servers[servers.elect()].node
+    """The notice is complete, because a machine may expect the version with each time."""
+    servers = Servers(3, notices=Notices(Timeout(CLOCK, 5)))
+    leader = servers[servers.elect()]
+    node, leader.notices = leader.node, Notices(Timeout(CLOCK, 9), Timeout(VERSION, 0))
     servers.open(servers.others[0]).submit(1, b"a")
     leaders, followers, command = map(decode_frame, split_frames(node.entry_at(node.decided_through).data))
-    assert [*leaders.timeouts, *followers.timeouts, *command.commands] == [(CLOCK, 9), (CLOCK, 5), b"a"]
+    assert [*leaders.timeouts, *followers.timeouts] == [(CLOCK, 9), (VERSION, 0), (CLOCK, 5)]
+    assert [*command.commands] == [b"a"]
 
 
 def test_the_leaders_time_keeps_no_large_forwarded_frame_out_of_the_log():
