@@ -17,8 +17,11 @@ share this machine, and a reconnection costs both about the same, so separate ma
 import argparse
 import asyncio
 import os
+import re
 import resource
+import shutil
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -86,6 +89,16 @@ def secure_etcd(certificates: Path, bcrypt_cost: int) -> RealEtcd:
     return RealEtcd(SERVERS, *flags, scheme="https", start_new_session=True)
 
 
+def tls_group(endpoint: str) -> str:
+    """Returns the group of the key exchange with a server, which decides what a handshake costs."""
+    if shutil.which("openssl") is None:  # the ssl module does not report it
+        return "unknown without the openssl command"
+    command = ["openssl", "s_client", "-brief", "-connect", endpoint]
+    printed = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
+    found = re.search(r"(?:Temp Key|group): (?:ECDH, )?(\w+)", printed)
+    return found[1] if found else "unknown"
+
+
 class FleetRun:
     """One cluster and its clients. Each step returns its line of the report."""
 
@@ -96,6 +109,7 @@ class FleetRun:
         self._given = given
         self._workers: list[asyncio.subprocess.Process] = []
         self._value = b"first"
+        self._handshakes = 0
 
     async def run(self, name: str, checkout: Path, api: str) -> None:
         async with connected(self._servers.endpoints[0], self._options) as channel:
@@ -103,18 +117,25 @@ class FleetRun:
                 await call(channel, method, **fields)
         self._empty_cores = await self._cores(self._given.seconds / 3) if "idle" in self._given.steps else 0.0
         try:
-            await self._start_clients(checkout, api)
+            await self._print(f"{name}, start", await self._start_clients(checkout, api))
             for step in self._given.steps:
-                report = await STEPS[step](self)
-                locks, _ = await self._counts()
-                print(f"{name}, {step}: {locks} of {self._given.clients} locks held; {report}", flush=True)
+                await self._print(f"{name}, {step}", await STEPS[step](self))
         finally:
             for worker in self._workers:
                 with suppress(ProcessLookupError):
                     worker.kill()
                 await worker.wait()
 
-    async def _start_clients(self, checkout: Path, api: str) -> None:
+    async def _print(self, title: str, report: str) -> None:
+        locks, _, handshakes = await self._counts()
+        each = (handshakes - self._handshakes) / self._given.clients
+        self._handshakes = handshakes
+        held = f"{locks} of {self._given.clients} locks held"
+        print(f"{title}: {held}; {each:.1f} handshakes per client; {report}", flush=True)
+
+    async def _start_clients(self, checkout: Path, api: str) -> str:
+        group = tls_group(self._servers.endpoints[0])
+        began = time.monotonic()
         for number in range(self._given.processes):
             count = len(range(number, self._given.clients, self._given.processes))
             worker = await asyncio.create_subprocess_exec(
@@ -128,16 +149,17 @@ class FleetRun:
             self._workers.append(worker)
         await self._counts()
         await asyncio.sleep(TTL_S / 2)  # the first renewal opens a connection
+        return f"took {time.monotonic() - began:.0f} s; TLS group: {group}"
 
-    async def _counts(self) -> tuple[int, int]:
-        """Returns the numbers of held locks and of current views."""
-        locks = views = 0
+    async def _counts(self) -> tuple[int, int, int]:
+        """Returns the numbers of held locks, of current views, and of handshakes so far."""
+        locks = views = handshakes = 0
         for worker in self._workers:
             if worker.stdin is not None and worker.stdout is not None:
                 worker.stdin.write(self._value + b"\n")
-                held, current = map(int, (await worker.stdout.readline()).split())
-                locks, views = locks + held, views + current
-        return locks, views
+                held, current, begun = map(int, (await worker.stdout.readline()).split())
+                locks, views, handshakes = locks + held, views + current, handshakes + begun
+        return locks, views, handshakes
 
     def _cpu_s(self) -> float:
         threads = [
@@ -173,7 +195,7 @@ class FleetRun:
             )
         while views < self._given.clients and time.monotonic() < deadline:
             await asyncio.sleep(POLL_INTERVAL_S)
-            _, views = await self._counts()
+            _, views, _ = await self._counts()
         return f"{views} views current after {time.monotonic() - began:.1f} s"
 
     async def idle(self) -> str:
@@ -199,7 +221,10 @@ class FleetRun:
         for endpoint in self._servers.endpoints:
             self._servers.end_member(endpoint, signal.SIGTERM)
             self._servers.start_member(endpoint)
-            await self._ask(endpoint, "KV/Range", key=VIEWED)
+            try:
+                await asyncio.wait_for(self._ask(endpoint, "KV/Range", key=VIEWED), self._given.timeout)
+            except TimeoutError:
+                return f"stopped, because a restarted server did not answer within {self._given.timeout:g} s"
         report = await self._recovery(self._servers.endpoints[0], began)
         await asyncio.sleep(TTL_S)  # a lock that is no longer renewed ends meanwhile
         return report

@@ -2,8 +2,8 @@
 
     fleet_clients.py API CLIENTS CA_FILE ENDPOINT...
 
-For each line of input, it prints how many clients still hold their locks, and how many views have that line as their
-value. It runs as a script, so that it can use the package of another checkout.
+For each line of input, it prints how many clients still hold their locks, how many views have that line as their
+value, and how many TLS handshakes have begun. It runs as a script, so that it can use the package of another checkout.
 """
 
 import asyncio
@@ -57,6 +57,19 @@ async def call(channel: Channel, method: str, token: str = "", /, **fields: Any)
 
 async def log_in(channel: Channel) -> str:
     return str((await call(channel, "Auth/Authenticate", name=USER, password=PASSWORD)).token)
+
+
+class HandshakeCounter:
+    """Counts the connections that use a context. Ours renews its certificates, so ``session_stats`` misses them."""
+
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        self.count = 0
+        self._wrap_bio = tls.wrap_bio
+        tls.wrap_bio = self._counted  # type: ignore[method-assign]
+
+    def _counted(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        self.count += 1
+        return self._wrap_bio(*args, **options)
 
 
 class IdleLibraryClient:
@@ -158,6 +171,7 @@ async def main(api: str, count: str, ca_file: str, *endpoints: str) -> None:
     tls, starting = Tls(ca_file=ca_file).for_client(), asyncio.Semaphore(STARTING_MAX)
     async with connected(endpoints[0], ChannelOptions(tls=tls)) as channel:
         token = await log_in(channel)  # shortens the start, which is not measured
+    handshakes = HandshakeCounter(tls)
 
     async def started(number: int) -> IdleLibraryClient | IdleEtcdClient:
         client = IdleEtcdClient(endpoints, tls, token) if api == "etcd" else IdleLibraryClient(endpoints, tls)
@@ -169,9 +183,8 @@ async def main(api: str, count: str, ca_file: str, *endpoints: str) -> None:
     clients = await asyncio.gather(*map(started, range(int(count))))
     gc.freeze()  # a collection would pause all clients at once
     while value := (await asyncio.to_thread(sys.stdin.buffer.readline)).strip():
-        print(
-            sum(each.has_lock for each in clients), sum(each.value == value for each in clients), flush=True
-        )
+        locks, views = sum(each.has_lock for each in clients), sum(each.value == value for each in clients)
+        print(locks, views, handshakes.count, flush=True)
 
 
 if __name__ == "__main__":
