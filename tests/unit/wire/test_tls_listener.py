@@ -1,9 +1,10 @@
 """A port with TLS: which clients are accepted, and the errors that other clients and the server get."""
 
 import asyncio
+import select
 import socket
 import ssl
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 
 import pytest
@@ -298,3 +299,49 @@ async def test_a_channel_that_closes_as_its_handshake_ends_does_not_wait_for_the
         await channel.close()
         with await silent_server:
             assert [each.fileno() for each in sockets] == [-1]
+
+
+async def handshake_batches(authority, monkeypatch, count, leaving=(), *, is_mixed=False, is_late=False):
+    """Connects clients at once. Returns the numbers of those whose handshakes start, by iteration of the loop."""
+    started, batches = [], []
+
+    async def start(_factory, connection, **_):
+        started.append(connection.recv(2)[1])
+        connection.close()
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "connect_accepted_socket", start)
+    with ExitStack() as stack:
+        port = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        port.setblocking(False)
+        tls = PortTls(authority.server().for_server(), is_mixed)
+        listener = tls_listener.TlsListener(port, tls, Greeter, 2**31)
+        stack.callback(listener.close)
+        clients = [stack.enter_context(socket.create_connection(port.getsockname())) for _ in range(count)]
+        for _ in range(10 * is_late):
+            await asyncio.sleep(0)
+        for number, client in enumerate(clients):
+            client.sendall(tls_listener.TLS_HANDSHAKE + bytes([number]))
+            if number in leaving:
+                client.close()
+        while not batches or len(listener._tasks) > 1:
+            await asyncio.sleep(0)
+            if started:
+                batches.append(started.copy())
+                started.clear()
+    return batches
+
+
+async def test_each_iteration_starts_the_oldest_handshake_and_the_newest_ones(authority, monkeypatch):
+    batches = await handshake_batches(authority, monkeypatch, 43)
+    assert batches == [[0, *range(42, 23, -1)], [1, *range(23, 4, -1)], [2, 4, 3]]
+
+
+async def test_handshakes_of_connections_that_were_silent_at_first_take_turns(authority, monkeypatch):
+    batches = await handshake_batches(authority, monkeypatch, 43, is_late=True)
+    assert list(map(len, batches)) == [20, 20, 3]
+
+
+@pytest.mark.skipif(not hasattr(select, "POLLRDHUP"), reason="needs Linux")
+@pytest.mark.parametrize(("is_mixed", "started"), [(False, [1, 2]), (True, [0, 3, 2, 1])])
+async def test_clients_that_have_left_cost_no_handshake(is_mixed, started, authority, monkeypatch):
+    assert await handshake_batches(authority, monkeypatch, 4, (0, 3), is_mixed=is_mixed) == [started]
