@@ -20,7 +20,7 @@ from paxos_rsm.wire.codes import StatusCode, StatusError
 
 DEFAULT_TTL = "5m"
 
-REMEMBERED_MAX = 1024
+REMEMBERED_MAX = 16_384
 """Maximum number of tokens whose signature is not checked again."""
 
 TOKEN_CHARS_MAX = 8192

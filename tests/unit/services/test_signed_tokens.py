@@ -113,3 +113,16 @@ def test_unsuitable_keys_are_refused_at_the_start(keys):
         with pytest.raises(ConfigError) as caught:
             tokens_from(keys, options)
         assert (why in str(caught.value), "a secret" in str(caught.value)) == (True, False), options
+
+
+def test_the_tokens_of_a_large_fleet_are_verified_once(monkeypatch):
+    verified = []
+
+    def decode(token, *_, **__):
+        verified.append(token)
+        return {"username": "ann", "revision": 2, "exp": 1}
+
+    monkeypatch.setattr(jwt, "decode", decode)
+    tokens, fleet = SignedTokens("HS256", SECRET, SECRET, 60.0, lambda: 0.0), list(map(str, range(16_384)))
+    assert all(map(tokens.user, fleet * 2))
+    assert len(verified) == len(fleet)
