@@ -63,11 +63,25 @@ def _from_toml(value: Any) -> Any:
     return b"%d" % value if type(value) is int else value
 
 
+class _YamlLoader(yaml.SafeLoader):
+    """Recognizes all of JSON's numbers. PyYAML follows YAML 1.1, in which ``1e-3`` is text."""
+
+
+_YamlLoader.add_implicit_resolver(
+    "tag:yaml.org,2002:float", re.compile(f"({JSON_LITERAL.pattern})$", re.ASCII), list("-0123456789")
+)
+
+
 def _read_yaml(text: str) -> Any:
     try:
         # The loader in C would overflow the stack on deep nesting. A stray --- starts an empty document.
-        documents = [each for each in yaml.compose_all(text, yaml.SafeLoader) if each.value != ""]
+        documents = [each for each in yaml.compose_all(text, _YamlLoader) if each.value != ""]
     except yaml.MarkedYAMLError as error:  # its own message quotes the line, which may hold a secret
+        if (at := error.problem_mark) and text.startswith("\t", at.index):
+            raise ValueError(
+                f"invalid YAML: line {at.line + 1} has a tab in column {at.column + 1}; "
+                "replace it with spaces, or put the value in quotes if the tab is part of it"
+            ) from None
         parts = (error.context, error.context_mark), (error.problem, error.problem_mark)
         causes = (f"{cause} in line {mark.line + 1}" for cause, mark in parts if cause and mark)
         raise ValueError(f"invalid YAML: {', '.join(causes)}") from None

@@ -186,3 +186,38 @@ def test_running_out_of_memory_is_explained(server, monkeypatch, step):
 
     monkeypatch.setattr(f"paxos_rsm.cli.data.importing.{step}", exhausted)
     assert "memory; split" in refused("import", "-", stdin=numbered(1), code=1)
+
+
+def test_null_values_are_counted_or_skipped_with_their_folders(server):
+    kept = dict.fromkeys((b"p/db/password", b"p/tls/a/key", b"p/dir/a"), b"set")
+    server.execute(*(Put(key, b"set") for key in (*kept, b"p/db/password2", b"p/tls2/a", b"p/empty/a")))
+    server.execute(LeaseGrant(60, 7), Put(b"p/tls", b"leased", lease=7))
+    text = '{"db": {"password": null}, "tls": null, "dir/": null, "new": null, "empty": "", "list": [null]}'
+    line = "import", "-", "--flatten", "--prefix", "p/", "--prune", "p/"
+    assert "(4 in all); give --skip-null" in refused(*line, stdin=text, code=3)
+    line += ("--skip-null",)
+    assert "whole folder" in refused(*line, stdin='{"new": null}', code=3)
+    assert "duplicate" in refused(*line, stdin='{"a/b": null, "a": {"b": 1}}', code=3)
+    assert run(*line, stdin=text).output.endswith("2 created, 0 updated, 0 unchanged, 4 skipped, 3 deleted\n")
+    assert values(server) == kept | {b"p/tls": b"leased", b"p/empty": b"", b"p/list": b"[null]"}
+    assert shown(*line, "--check", stdin=text)["unchanged"] == 2
+
+
+def test_a_prefix_that_glues_names_together_causes_a_warning(server):
+    def warning(prefix, *names):
+        return run("import", "-", "--prefix", prefix, stdin=json.dumps(dict.fromkeys(names, 1))).stderr
+
+    assert "'caféé'" in warning("café", "/a", "é")
+    assert warning("app", "", "/a") == warning("app/", "a") == warning("app.", "a") == ""
+
+
+def test_other_formats_are_called_unsupported(tmp_path):
+    files = {".env": "A=1", "a.ini": "[db]\na=1", "a.properties": "# db\na.b=1", "a.csv": '"key","value"'}
+    broken = {"a.json": "// db\n{}", "a.txt": ' {"a": 1,}', "consul": '[\n{"key"'}
+    for name, text in (files | broken).items():
+        (tmp_path / name).write_text(text)
+        cause = refused("import", str(tmp_path / name), code=3).removeprefix(
+            f"Error: cannot import {tmp_path}"
+        )
+        assert ("unsupported" in cause, "invalid JSON" in cause) == (name in files, name in broken)
+    assert "unsupported" in refused("import", "-", stdin="A=1", code=3)

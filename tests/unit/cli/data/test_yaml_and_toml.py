@@ -33,6 +33,11 @@ def test_a_spelling_that_json_lacks_is_a_string_in_a_list(server):
     assert imported("yaml", "l: [True, true, 010, 10]") == {"l": '["True",true,"010",10]'}
 
 
+def test_a_number_with_an_exponent_stays_a_number_in_a_list(server):
+    text = "l: [1e-3, -2.5E3, &n 1e5, *n, {1e2: 1e2}, '1e5', !!str 1e5, 1e5x, 01e5]"
+    assert imported("yaml", text) == {"l": '[1e-3,-2.5E3,1e5,1e5,{"1e2":1e2},"1e5","1e5","1e5x","01e5"]'}
+
+
 def test_explicit_keys_and_earlier_merges_win(server):
     text = "a: &a {x: a, y: a}\nb: &b {y: b, z: b, w: b}\nc: {x: c, <<: [*a, *b], w: c}"
     found = imported("yaml", text)
@@ -62,6 +67,7 @@ def test_an_invalid_file_is_refused_with_its_cause(server):
         **dict.fromkeys(("a: \x07", 'a: "\\UFFFFFFFF"', 'a: "\\U00110000"', "a: *b"), "invalid YAML"),
         "a: 1\n---\nb: 2": "2 documents",
         "a:\n\tb: 1": "line 2",
+        **dict.fromkeys(("a:\t1", "é: 1\t# why", "a: b\tc", "a: 1\r\n\t\r\nb: 2", "a: |\t\n b"), "has a tab"),
         "a: {{ name }}": "template",
         **dict.fromkeys(
             ("a:\n b:\xa0x", "a: 1\n\xa0b: 2", "a:\xa01\nb: 2", "a: 1\xa0# why"), "no-break space"
