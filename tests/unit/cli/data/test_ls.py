@@ -3,7 +3,7 @@
 import re
 from random import Random
 
-from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.machines.kv.types import Compact, Put
 from tests.unit.cli.helpers import queried, run, shown
 
 
@@ -33,3 +33,37 @@ def test_the_keys_of_a_folder_are_skipped(server):
     server.execute(*(Put(b"big/%d" % number) for number in range(1_000)), Put(b"next/a"))
     assert run("ls").stdout == "big/\nnext/\n"
     assert [(each.range.limit, each.range.keys_only) for each in queried(server)] == [(16, True)] * 2
+
+
+def test_a_pattern_matches_the_full_key_or_its_last_part(server):
+    server.execute(*map(Put, (b"a/db/host", b"a/hosts/1", b"b/Host", "b/é".encode(), b"c/\n\xff", b"host")))
+    for pattern, keys in {
+        "host": ["a/db/host", "host"],
+        "*host*": ["a/db/host", "a/hosts/1", "host"],
+        "a*1": ["a/hosts/1"],
+        "b/?": ["b/é"],
+        "[A-Z]*": ["b/Host"],
+        "c/*": ["c/\n\udcff"],
+        "db": [],
+    }.items():
+        assert shown("ls", "--match", pattern) == keys, pattern
+    assert run("ls", "a/", "--match", "host").output == "a/db/host\n"
+    assert "--match '*host*'" in run("ls", "*host*").stderr
+
+
+def test_a_search_reads_pages_without_values(server):
+    server.execute(*(Put(b"%03d" % number) for number in range(300)))
+    assert shown("ls", "--match", "?99") == ["099", "199", "299"]
+    assert [each.range.keys_only for each in queried(server)] == [True] * 3
+
+
+def test_a_search_prints_each_page_at_once_and_reports_a_compaction(server):
+    def compact(message):
+        if message.HasField("read") and len(queried(server)) == 2:
+            server.execute(Put(b"later"), Compact(22))
+
+    server.execute(*(Put(b"%02d" % number) for number in range(20)))
+    server.tap.reply = compact
+    result = run("ls", "--match", "?9")
+    assert (result.exit_code, result.stdout) == (1, "09\n")
+    assert "incomplete" in result.stderr
