@@ -4,6 +4,7 @@ import asyncio
 import sys
 from unittest.mock import AsyncMock
 
+import bcrypt
 import pytest
 
 from paxos_rsm.etcd import passwords
@@ -20,6 +21,14 @@ async def test_a_hash_matches_only_its_password_and_long_passwords_are_refused()
     assert not await passwords.matches("", b"")
     with pytest.raises(StatusError, match="password length exceeds 72 bytes"):
         await passwords.hashed("x" * 73, 4)
+
+
+async def test_a_login_compares_only_the_first_72_bytes():
+    password = "x" * 71 + "é and more"  # the limit falls within a character
+    check = passwords.PasswordCheck(bcrypt.hashpw(password.encode()[:72], bcrypt.gensalt(4)))
+    assert await check.matches(password)
+    assert not await check.matches("x" * 71)
+    assert not await check.matches(password.replace("é", "e"))
 
 
 async def test_the_missing_package_is_named(monkeypatch):
