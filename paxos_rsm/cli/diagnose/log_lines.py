@@ -101,6 +101,8 @@ def _operation_text(command: "LoggedCommand", as_hex: bool) -> str:
         end = "--from-key"
     elif command.range_end == prefix_end(command.key):
         end = "--prefix"
+    elif command.range_end == command.key + b"\0":  # the range holds only this key
+        end = ""
     op = command.op.replace("keep_alive", "keep-alive").replace("_", " ")
     return " ".join(filter(None, (op, command.subject, key, end)))
 

@@ -46,7 +46,8 @@ const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
 
 function commandLine({ session, user, ...command }) {
   const origin = [session && `session ${session}`, user && `user ${shown(fromText(user))}`].filter(Boolean).join(", ");
-  return make("p", {}, make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
+  return make("p", { class: command.op.endsWith("_session") && "session" },
+    make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
 }
 
 function commandText({ op, subject, key, range_end, size_bytes, conditions, success, failure: otherwise }) {
@@ -55,10 +56,15 @@ function commandText({ op, subject, key, range_end, size_bytes, conditions, succ
     const branch = (label, operations) => (operations ? `; ${label}${abbreviated(operations, nested).join(", ")}` : "");
     return `txn: ${plural(conditions, "condition")}${branch("", success)}${branch("else ", otherwise)}`;
   }
-  const isPrefix = range_end === toBase64(prefixEnd(fromBase64(key)));
-  const end = range_end === toBase64(Uint8Array.of(0)) ? "--from-key" : isPrefix ? "--prefix" : keyText(range_end);
+  const end = rangeEndText(fromBase64(key), range_end);
   const size = size_bytes === undefined ? "" : `(${plural(size_bytes, "byte")})`;
   return [op.replaceAll("_", " "), shown(fromText(subject)), keyText(key), end, size].filter(Boolean).join(" ");
+}
+
+function rangeEndText(keyBytes, end) {
+  if (end === toBase64(Uint8Array.of(0))) return "--from-key";
+  if (end === toBase64(Uint8Array.from([...keyBytes, 0]))) return ""; // the range holds only this key
+  return end === toBase64(prefixEnd(keyBytes)) ? "--prefix" : keyText(end);
 }
 
 /** Quotes a key with a space, which would otherwise look like the two ends of a range. */

@@ -5,7 +5,11 @@ import { reachGraph } from "./reach.js";
 import { count, microseconds, number, period, size } from "./words.js";
 
 const BEHIND_SLOTS = 10_000; // as in the alert PaxosMemberBehind
-const MACHINE_ROW = ["State machine", ({ status }) => make("span", { class: "version" }, status.machine_class ?? "–")];
+const MACHINE_ROW = ["State machine", ({ status }) => make("span", { class: "machine" }, status.machine_class ?? "–")];
+const VERSION_ROWS = [
+  ["Code version", ({ status }) => status.code_version ?? "–"],
+  ["Cluster version", ({ status }) => (status.code_version ? status.cluster_version ?? 0 : "–")],
+];
 
 export function serversSection({ asked, servers }) {
   const leader = servers.find((server) => server.status.name === asked)?.status.leader;
@@ -20,8 +24,9 @@ export function serversSection({ asked, servers }) {
     ["Memory", ({ status }) => size(status.memory_bytes)],
     ["Disk free", (server) => size(server.disk_free_bytes), (server) => server.disk_full],
     ["Running for", (server) => period(number(server.at_ms) - number(server.started_at_ms))],
-    ["Version", ({ status }) => make("span", { class: "version" }, status.version)],
+    ["Version", ({ status }) => make("span", { class: "version", title: status.version }, status.version)],
     ...(servers.some(({ status }) => status.machine_class) ? [MACHINE_ROW] : []),
+    ...(servers.some(({ status }) => status.code_version) ? VERSION_ROWS : []),
     ...(servers.length > 1 ? servers.map(roundTripRow) : []),
   ];
   const cell = (server, [, written, isBad], row) => {
