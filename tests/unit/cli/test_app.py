@@ -15,6 +15,7 @@ import pytest
 from paxos_rsm._version import __version__
 from paxos_rsm.cli import main
 from paxos_rsm.cli.app import COMMANDS, FUNCTIONS, cli
+from paxos_rsm.cli.options import global_options
 from paxos_rsm.errors import Unavailable
 from tests.unit.cli.helpers import ROOT, command, own_environment, refused, run, spawn
 
@@ -71,6 +72,16 @@ def test_tuning_flags_follow_everyday_flags_and_examples():
     assert "--peer-transport" in everyday
     assert "--tick-ms" not in everyday
     assert "--tick-ms" in rest
+    assert "--tick-ms N" not in rest
+    assert "--tick-ms N" in run("server", "--help").stdout.partition("Examples:")[2]
+
+
+def test_global_options_follow_the_examples_by_name_only():
+    flags = [flag for each in global_options() if not each.hidden for flag in each.opts]
+    for line in ("put", "lease", "lease grant"):
+        own, _, rest = run(*line.split(), "--help").stdout.partition("Global options:")
+        assert "Examples:" in own
+        assert re.findall(r"[\w-]+", rest) == [*flags, "See", "paxos-rsm", "--help"]
 
 
 @pytest.fixture

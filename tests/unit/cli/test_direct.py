@@ -13,7 +13,7 @@ from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import StatusCode
-from tests.unit.cli.helpers import NO_LEADER
+from tests.unit.cli.helpers import NO_LEADER, refused, run
 
 
 def test_ask_each_returns_a_response_or_an_error_for_each_endpoint(start):
@@ -39,6 +39,25 @@ def test_ask_any_tries_the_next_endpoint_only_if_one_is_unavailable(start):
     first.tap.says("LeaseLeases", (StatusCode.UNIMPLEMENTED, "Method not found!"))
     with pytest.raises(InvalidArgument, match=rf"{first.endpoint} does not offer Lease\.LeaseLeases"):
         ask_any(settings, "Lease/LeaseLeases")
+
+
+def test_a_failed_change_of_access_control_mentions_an_unanswered_attempt(start, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.client.transport.endpoints.dialled_first", list)
+    first, second = start(2)
+    for method in ("RoleAdd", "RoleGet"):
+        first.tap.says(method, None)
+    both = "--endpoints", f"{first.endpoint},{second.endpoint}"
+    assert run(*both, "role", "add", "app").output == "Role app created\n"
+    warning, error = run(*both, "role", "add", "app").stderr.splitlines()
+    assert "earlier attempt" in warning
+    assert "already exists" in error
+    assert "may have taken effect" in run("role", "add", "app").stderr
+
+    # Neither a read nor a refused connection changes anything.
+    assert "not found" in refused(*both, "role", "get", "other", code=1)
+    closed_first = "--endpoints", f"127.0.0.1:1,{second.endpoint}"
+    for login in ((), ("--user", "ann:secret")):
+        assert "already exists" in refused(*closed_first, *login, "role", "add", "app", code=1)
 
 
 def test_without_a_server(nobody):
