@@ -46,7 +46,12 @@ umask 022
 
 if [ -e prometheus.yml ]; then
     id prometheus >/dev/null 2>&1 || fail "there is no user prometheus; install Prometheus first"
-    put prometheus /etc/prometheus/paxos ./*.crt ./*.key alerts.yml targets.json
+    if [ -e prometheus.key ]; then
+        put prometheus /etc/prometheus/paxos ./*.crt ./*.key
+    else # With `setup --machine`, every certificate can write.
+        rm -f /etc/prometheus/paxos/prometheus.crt /etc/prometheus/paxos/prometheus.key
+    fi
+    put prometheus /etc/prometheus/paxos alerts.yml targets.json
     echo "Installed /etc/prometheus/paxos"
     exit
 fi

@@ -5,6 +5,7 @@ and a wheel has their contents.
 """
 
 import json
+import re
 import shlex
 import shutil
 from collections.abc import Mapping
@@ -19,7 +20,7 @@ CERTIFICATES = "certs"
 """Folder with the CA and all certificates."""
 ADMIN_SETTINGS = "admin.env"
 CLIENTS = "root", "backup", "prometheus"
-"""Users that always get a certificate."""
+"""Users that get a certificate without ``--user``."""
 INSTALLED = "/etc/paxos-rsm"
 """Directory into which install.sh copies the certificates."""
 
@@ -44,6 +45,10 @@ class ClusterPlan:
     """File name of the user's wheel, of which the directory has a copy."""
     objects: list[str] = field(default_factory=list)
     """The values for ``--object`` that the wheel declares."""
+    state_machine: str | None = None
+    """The value for ``--machine``."""
+    metrics_port: int | None = None
+    """With a state machine, the plain port for Prometheus. There are no users, so a certificate would let it write."""
 
     def client_url(self, name: str) -> str:
         return _url(self.machines[name][0], self.client_port)
@@ -68,7 +73,8 @@ def write_folders(directory: Path, plan: ClusterPlan, days: int) -> None:
     for name, hosts in plan.machines.items():
         issue(certificates, name, dict.fromkeys([name, *hosts]), days)
     for user in (*CLIENTS, *plan.users):
-        issue(certificates, user, (), days)
+        if user != "prometheus" or not plan.metrics_port:
+            issue(certificates, user, (), days)
 
     for name in plan.machines:
         settings = SETTINGS.format(_assignments(_server_settings(plan, name)))
@@ -79,12 +85,19 @@ def write_folders(directory: Path, plan: ClusterPlan, days: int) -> None:
             shutil.copy(directory / plan.package, directory / name / "package")
     settings = SETTINGS.format(_assignments(_client_settings(plan, INSTALLED, "backup")))
     _write_folder(directory / "backup", ("paxos-rsm-backup.service",), {"paxos-rsm-backup.default": settings})
-    targets = [{"targets": [plan.client_url(name).removeprefix("https://") for name in plan.machines]}]
-    texts = {"targets.json": json.dumps(targets)}
-    _write_folder(directory / "prometheus", ("prometheus.yml", "alerts.yml"), texts)
+    _write_prometheus(directory / "prometheus", plan)
     exports = _assignments(_client_settings(plan, str(certificates.resolve()), "root"), "export ")
     servers = " ".join(plan.machines)
     (directory / ADMIN_SETTINGS).write_text(f"{exports}SERVERS='{servers}'\n", encoding="utf-8")
+
+
+def _write_prometheus(folder: Path, plan: ClusterPlan) -> None:
+    targets = [_url(hosts[0], plan.metrics_port or plan.client_port, "") for hosts in plan.machines.values()]
+    texts = {"targets.json": json.dumps([{"targets": targets}])}
+    _write_folder(folder, ("prometheus.yml", "alerts.yml"), texts, has_certificate=not plan.metrics_port)
+    if plan.metrics_port:
+        file = folder / "prometheus.yml"
+        file.write_bytes(re.sub(rb" +(scheme|tls_config):.*\n", b"", file.read_bytes()))
 
 
 def _server_settings(plan: ClusterPlan, name: str) -> dict[str, str]:
@@ -105,6 +118,8 @@ def _server_settings(plan: ClusterPlan, name: str) -> dict[str, str]:
         "LISTEN_CLIENT_URLS": _url(listen, plan.client_port),
         "ADVERTISE_CLIENT_URLS": plan.client_url(name),
         **({"OBJECT": ",".join(plan.objects)} if plan.objects else {}),
+        **({"MACHINE": plan.state_machine} if plan.state_machine else {}),
+        **({"LISTEN_METRICS_URLS": _url(listen, plan.metrics_port, "http://")} if plan.metrics_port else {}),
         **tls,
         **{f"PEER_{key}": file for key, file in tls.items()},
     }
@@ -119,8 +134,8 @@ def _client_settings(plan: ClusterPlan, certificates: str, user: str) -> dict[st
     }
 
 
-def _url(host: str, port: int) -> str:
-    return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+def _url(host: str, port: int, prefix: str = "https://") -> str:
+    return f"{prefix}[{host}]:{port}" if ":" in host else f"{prefix}{host}:{port}"
 
 
 def _assignments(settings: Mapping[str, str], prefix: str = "") -> str:
@@ -128,7 +143,9 @@ def _assignments(settings: Mapping[str, str], prefix: str = "") -> str:
     return "".join(f"{prefix}PAXOS_RSM_{key}={shlex.quote(value)}\n" for key, value in settings.items())
 
 
-def _write_folder(folder: Path, shipped: tuple[str, ...], texts: Mapping[str, str]) -> None:
+def _write_folder(
+    folder: Path, shipped: tuple[str, ...], texts: Mapping[str, str], *, has_certificate: bool = True
+) -> None:
     """Writes the ``shipped`` files of ``deploy/``, the ``texts``, and the certificate named like the folder."""
     folder.mkdir(0o700, exist_ok=True)
     for name in ("install.sh", *shipped):
@@ -136,4 +153,7 @@ def _write_folder(folder: Path, shipped: tuple[str, ...], texts: Mapping[str, st
     for name, text in texts.items():
         (folder / name).write_bytes(text.encode())
     for name in (f"{AUTHORITY}.crt", f"{folder.name}.crt", f"{folder.name}.key"):
-        shutil.copy(folder.parent / CERTIFICATES / name, folder)
+        if has_certificate:
+            shutil.copy(folder.parent / CERTIFICATES / name, folder)
+        else:
+            (folder / name).unlink(missing_ok=True)

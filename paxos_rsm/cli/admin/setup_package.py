@@ -13,8 +13,8 @@ GROUP = "paxos_rsm.objects"
 """The group of entry points."""
 
 
-def objects_in(wheel: Path) -> list[str]:
-    """Returns the values for ``--object``. Raises Failure if there are none."""
+def objects_in(wheel: Path, *, required: bool = True) -> list[str]:
+    """Returns the values for ``--object``. Raises Failure if they are ``required``, and there are none."""
     no_wheel = Failure(f"{wheel} is not a wheel; make one with `pip wheel --no-deps .`")
     if wheel.suffix != ".whl" or not wheel.is_file():
         raise no_wheel
@@ -24,10 +24,10 @@ def objects_in(wheel: Path) -> list[str]:
     except (BadZipFile, ValueError, TypeError):
         raise no_wheel from None
     objects = sorted(f"{each.name}={each.value}" for each in points)
-    if not objects:
+    if required and not objects:
         raise Failure(
             f'{wheel} declares no object; add [project.entry-points."{GROUP}"] to its pyproject.toml, '
-            'with lines like shop = "shop:Inventory"'
+            'with lines like shop = "shop:Inventory". For a raw state machine, give --machine'
         )
     try:
         check_objects(tuple(objects))

@@ -190,3 +190,45 @@ def test_a_package_without_valid_objects_is_refused_before_any_file_is_written()
     ):
         assert words in refused("setup", "127.0.0.1", "--package", file, code=1)
     assert not Path("paxos").exists()
+
+
+def test_a_state_machine_is_remembered_and_prometheus_gets_no_certificate():
+    output = set_up(
+        f"db1=127.0.0.1 db2=[::1] --machine shop:Shop --package {wheel(1, '')} --metrics-port 9000"
+    )
+    assert "every certificate can write" in output
+    assert "Warning" not in output + set_up(f"db3=db3.example --package {wheel(2, '')}") + set_up()
+    for name, host in {"db1": "127.0.0.1", "db2": "[::1]", "db3": "0.0.0.0"}.items():
+        assert "PAXOS_RSM_MACHINE=shop:Shop\n" in settings(name)
+        assert f"PAXOS_RSM_LISTEN_METRICS_URLS=http://{host}:9000\n" in settings(name).replace("'", "")
+    (job,) = json.loads(Path("paxos/prometheus/targets.json").read_text())
+    assert job["targets"] == ["127.0.0.1:9000", "[::1]:9000", "db3.example:9000"]
+    scraping = Path("paxos/prometheus/prometheus.yml").read_text()
+    assert [word for word in ("https", "tls_config", "targets.json") if word in scraping] == ["targets.json"]
+    assert not list(Path("paxos").rglob("prometheus.key"))
+    assert "declares objects" in refused("setup", "--package", wheel(3, "a = shop:A"), code=1)
+
+
+def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
+    set_up(THREE)
+    known_to_0_7 = {"machines", "users", "client_port", "peer_port", "is_existing", "package", "objects"}
+    assert json.loads(Path("paxos/setup.json").read_text()).keys() == known_to_0_7
+    assert "http://" not in settings("db1")
+
+    output = set_up(f"--machine shop:Shop --package {wheel(1, '')}")
+    assert "certificate of Prometheus can still write" in output
+    assert "refuse to start" in output
+    assert not list(Path("paxos/prometheus").glob("*.key"))
+
+
+def test_a_state_machine_with_wrong_flags_is_refused_before_any_file_is_written():
+    for address in ("127.0.0.1", "db1=127.0.0.1", "db1:2379", "::1", ""):
+        assert "names a class" in refused("setup", "--machine", address)
+    for line, words in {
+        "--machine shop:Shop": "needs --package",
+        f"--machine shop:Shop --package {wheel(1, 'a = shop:A')}": "declares objects",
+        f"--machine shop:Shop --package {wheel(2, '')} --peer-port 2381": "another --metrics-port",
+        "--metrics-port 9000": "needs --machine",
+    }.items():
+        assert words in refused("setup", "127.0.0.1", *line.split(), code=1)
+    assert not Path("paxos").exists()
