@@ -53,7 +53,7 @@ def backup(settings: GlobalOptions, directory: Path, every_s: float | None, keep
 
     After a successful test, the file is named after the UTC time and the revision. Only then are older backups removed.
     Backups of other clusters and unrelated files in DIR are left alone. During the test, DIR needs space for one more
-    backup.
+    backup. The test does not run a raw state machine's `load`.
 
     Examples:
       paxos-rsm backup --to /var/backups/paxos                       once, for cron
@@ -117,8 +117,12 @@ def _save_and_test(settings: GlobalOptions, directory: Path, keep: int | None) -
     for each in removed:
         each.unlink(missing_ok=True)
     shown = {**saved, "path": str(path), "revision": revision, "removed": len(removed)}
+    tested = "a test restore succeeded"
+    if not revision:  # that of a store is at least 1
+        shown["load_tested"] = False
+        tested += ", but the state machine's `load` was not tested"
     if not print_values(settings, shown):
-        click.echo(f"Backup saved at {path} ({human_bytes(path.stat().st_size)}); a test restore succeeded")
+        click.echo(f"Backup saved at {path} ({human_bytes(path.stat().st_size)}); {tested}")
 
 
 def _superseded_by(new: Path) -> list[Path]:
