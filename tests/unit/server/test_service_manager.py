@@ -35,9 +35,9 @@ async def test_the_status_follows_the_leader_between_start_and_stop(systemd):
     manager.stopping()
     manager.set_leader(True)
     last = b"STOPPING=1\nSTATUS=Completing the requests in progress"
-    assert await loop.sock_recv(bound, 999) == last + PING
+    assert await loop.sock_recv(bound, 999) == last
     manager.extend_stop()
-    assert await loop.sock_recv(bound, 999) == b"EXTEND_TIMEOUT_USEC=600000000" + PING
+    assert await loop.sock_recv(bound, 999) == b"EXTEND_TIMEOUT_USEC=600000000"
     notifying.cancel()
 
 
