@@ -7,7 +7,8 @@
     paxos-rsm query bolt
 
 The file is only a cache, in the folder ``$ON_DISK_CACHE``. At each start, the server refills it from its snapshot and
-its log. So the file needs no sync, and an I/O error may simply stop the server.
+its log. So the file needs no sync, and an I/O error may simply stop the server. Keep it outside the data directory,
+which a restore needs empty.
 """
 
 import fcntl
@@ -25,6 +26,18 @@ from pathlib import Path
 from paxos_rsm.machines.base import Position
 
 SLICE_BYTES = 256 * 1024
+SHARED_TMP = Path("/var/tmp")
+
+
+def default_cache() -> Path:
+    """The systemd unit and the image have a read-only working directory, and a private /var/tmp."""
+    if os.access(".", os.W_OK):
+        return Path("on_disk.cache")
+    cache = SHARED_TMP / f"on_disk.cache-{os.getuid()}"
+    cache.mkdir(0o700, exist_ok=True)
+    if cache.lstat().st_uid != os.getuid():
+        raise PermissionError(f"{cache} belongs to another user; set ON_DISK_CACHE")
+    return cache
 
 
 def claim_folder(cache: Path, resources: ExitStack) -> Path:
@@ -48,7 +61,7 @@ class Table:
     def __init__(self) -> None:
         resources = ExitStack()
         weakref.finalize(self, resources.close)  # a server has no call that closes its machine
-        cache = Path(os.environ.get("ON_DISK_CACHE", "on_disk.cache")).absolute()
+        cache = Path(os.environ.get("ON_DISK_CACHE") or default_cache()).absolute()
         self._path = claim_folder(cache, resources) / "table.db"
         self._db = sqlite3.connect(self._path, check_same_thread=False)  # restore runs on a worker thread
         resources.callback(self._db.close)

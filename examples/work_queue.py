@@ -26,6 +26,8 @@ from paxos_rsm.machines.base import Position, SimpleTimedMachine
 class WorkQueue(SimpleTimedMachine):
     """Invariant: each unfinished job is either in ``ready`` or in ``taken``."""
 
+    code_version = 2
+
     def __init__(self) -> None:
         self.count = 0
         self.ready: OrderedDict[str, str] = OrderedDict()
@@ -46,6 +48,8 @@ class WorkQueue(SimpleTimedMachine):
         verb, _, argument = command.partition(b" ")
         if verb == b"put" and argument:
             self.count += 1
+            if self.cluster_version >= 2:  # a restore sets the count back, but not the clock
+                self.count = max(self.count, self.time_ms * 1000)
             self.ready[str(self.count)] = argument.decode("latin-1")  # keeps any bytes through JSON
             return b"%d" % self.count
         match command.split():

@@ -28,6 +28,18 @@ def test_an_instance_reuses_the_file_of_a_killed_one_but_not_of_a_live_one(tmp_p
     assert not list(tmp_path.glob("*/table.db"))
 
 
+def test_with_a_read_only_working_directory_the_cache_is_a_private_temporary_folder(tmp_path, monkeypatch):
+    monkeypatch.delenv("ON_DISK_CACHE")
+    monkeypatch.setattr("examples.on_disk.SHARED_TMP", tmp_path)
+    monkeypatch.setattr("os.access", lambda *_: False)
+    table = Table()
+    assert table.apply(b"a=1", AT) == b"ok"
+    assert list(tmp_path.glob("on_disk.cache-*/0/table.db"))
+    monkeypatch.setattr("os.getuid", lambda: 54321)
+    with pytest.raises(PermissionError, match="another user"):
+        Table()
+
+
 @pytest.mark.parametrize("keys", [b"", b"a", b"abc"])
 def test_a_snapshot_outlasts_commands_and_a_restore(keys):
     table, other = Table(), Table()

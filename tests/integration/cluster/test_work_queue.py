@@ -6,6 +6,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+from examples.work_queue import WorkQueue
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 from tests.support.forms import short_or_long
@@ -24,8 +25,14 @@ work(Client(sys.argv[1]), handle, visibility_ms=2000)
 """
 
 
+class CountingQueue(WorkQueue):
+    """Version 1 numbers its jobs without gaps, which shows that each ``put`` runs once."""
+
+    code_version = 1
+
+
 def test_no_job_is_lost_and_the_job_of_a_dead_worker_returns(new_cluster, tmp_path):
-    cluster = new_cluster(machine="examples.work_queue:WorkQueue")
+    cluster = new_cluster(machine=f"{__name__}:CountingQueue")
     cluster.start(timeout_s=TIMEOUT_S)
     client, handled, jobs = cluster.client(timeout_s=TIMEOUT_S), tmp_path / "handled", {}
 

@@ -22,6 +22,17 @@ def test_a_job_returns_exactly_at_its_deadline_also_after_a_restore():
         assert restored.apply(b"take 500", AT) == job
 
 
+@pytest.mark.parametrize(("version", "expected"), [(1, [1, 2, 1, 2]), (2, [5000, 5001, 6000, 6001])])
+def test_from_version_2_job_numbers_do_not_repeat_after_a_restore(version, expected):
+    queue, numbers = WorkQueue(), []
+    backup = queue.dump()
+    for time_ms in (5, 6):
+        queue.load(backup)
+        queue.time_out([Timeout(CLOCK, time_ms), Timeout(VERSION, version)], AT)
+        numbers += [int(queue.apply(b"put a", AT)) for _ in range(2)]
+    assert numbers == expected
+
+
 def test_deadlines_added_in_an_upgrade_wait_for_the_version_and_then_catch_up():
     class Upgraded(WorkQueue):
         code_version = 2
@@ -45,10 +56,11 @@ def test_deadlines_added_in_an_upgrade_wait_for_the_version_and_then_catch_up():
 async def test_an_earlier_deadline_overtakes_a_later_one_and_wakes_a_waiting_query():
     now = asyncio.get_running_loop().time
     async with staged(WorkQueue()) as stage:
-        for command in (b"put a", b"put b", b"take 3000", b"take 1000"):
+        first, second = [int(await stage.server.submit(b"put a")) for _ in range(2)]
+        for command in (b"take 3000", b"take 1000"):
             await stage.server.submit(command)
         began = now()
-        for number, due_s in ((2, 1), (1, 3)):
+        for number, due_s in ((second, 1), (first, 3)):
             assert await stage.server.query(b"ready", wait_s=30)
             assert now() - began == pytest.approx(due_s, abs=0.3)
             assert await stage.server.submit(b"done %d" % number) == b"ok"
