@@ -99,6 +99,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "on {{ $labels.instance }}, an object is quarantined, its timer has failed, or the executor has restarted"
+      - alert: PaxosSnapshotsFail
+        expr: paxos_rsm_snapshot_failed{job=~".*paxos.*"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take a snapshot, so its log keeps growing"
       - alert: PaxosClocksDiffer
         expr: >
           max by (job) (paxos_rsm_time_seconds{job=~".*paxos.*"} - timestamp(paxos_rsm_time_seconds))

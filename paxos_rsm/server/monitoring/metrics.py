@@ -121,6 +121,11 @@ class Metrics(Collector):
         yield Gauge("paxos_rsm_time_seconds", "Current time on this server's clock.", time.time())
         text = "Slot of the newest snapshot on disk, or 0 if there is none."
         yield Gauge("paxos_rsm_snapshot_slot", text, state.snapshot_slot)
+        text = "Whether the state machine raised an exception in the last snapshot."
+        yield Gauge("paxos_rsm_snapshot_failed", text, bool(state.snapshot_error))
+        if self._etcd.store is None and (machine := self._replica.state).code_version:
+            yield Gauge("paxos_rsm_code_version", "Version of this server's code.", machine.code_version)
+            yield Gauge("paxos_rsm_cluster_version", "Code version in force.", machine.cluster_version)
         text = "Time when a client last downloaded a complete backup from this server, or 0 if none has since startup."
         yield Gauge("paxos_rsm_backup_timestamp_seconds", text, self._etcd.maintenance.backup_at)
         if state.configuration is not None:

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from examples.counter import Counter
+from examples.work_queue import WorkQueue
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.status import as_json
 from paxos_rsm.client.cluster.members import MemberStatus
@@ -155,3 +156,15 @@ def test_the_class_of_a_raw_machine_is_named_for_the_servers_that_report_it(star
     name = "examples.counter:Counter"
     assert f"State machine of n1, n2: {name}\n" in run("status").stdout
     assert [row["machine_class"] for row in shown("status")] == [name, name, None]
+
+
+def test_the_versions_of_a_raw_machine_are_shown(start):
+    machines = iter([type("Queue", (WorkQueue,), {"code_version": each})() for each in (8, 7, 8)])
+    first, _, older = start(3, make_machine=lambda: next(machines))
+    asyncio.run(first.server.submit(b"put a"))
+    status = asyncio.run(older.call("paxos_rsm.v1.Admin/Status"))
+    status.code_version = status.cluster_version = 0
+    older.tap.says("Status", status)
+    assert "Code version of n2: 7; n1: 8. Cluster version: 7\n" in run("status").stdout
+    versions = [(row["code_version"], row["cluster_version"]) for row in shown("status")]
+    assert versions == [(8, 7), (7, 7), (None, None)]

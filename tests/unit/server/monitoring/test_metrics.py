@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from examples.work_queue import WorkQueue
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.server.bootstrap.machine_loading import load_store
@@ -116,3 +117,28 @@ async def test_failures_of_objects_are_counted_and_are_a_problem_for_a_while(mon
     assert after["objects_bytes", None] == pytest.approx(1_000_000, rel=0.01)
     lost_bytes = before["fitting_quota_bytes", None] - after["fitting_quota_bytes", None]
     assert lost_bytes == pytest.approx(1_000_000, rel=0.01)
+
+
+async def test_a_raw_machine_reports_its_versions_and_a_failing_snapshot():
+    class Newer(WorkQueue):
+        code_version = 3
+
+        def dump(self):
+            if self.ready:
+                raise ValueError("cannot dump")
+            return super().dump()
+
+    machines = iter([Newer(), WorkQueue()])
+    async with staged_cluster(2, lambda: next(machines)) as (stage, _), stage.client() as client:
+        for sent, fails, wait_s in ((b"put a", True, 1), (b"take 99000", False, 11)):
+            await client.submit(sent)
+            await asyncio.sleep(wait_s)
+            values = {each.name.removeprefix("paxos_rsm_"): each.value for each in await scrape(stage)}
+            assert (values["code_version"], values["cluster_version"], values["snapshot_failed"]) == (
+                3,
+                2,
+                fails,
+            )
+            assert (
+                "PaxosSnapshotsFail" in {each.alert for each in (await client.overview()).problems}
+            ) is fails
