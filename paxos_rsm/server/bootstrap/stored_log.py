@@ -1,0 +1,94 @@
+"""Reads the log and the saved states of a raw state machine without a server, for ``paxos-rsm replay``."""
+
+import os
+import secrets
+from pathlib import Path
+
+from paxos_rsm.core.datadir.backup_format import BackupHead
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.dry_files import DryFiles
+from paxos_rsm.core.datadir.identity import handed_down, read_identity
+from paxos_rsm.core.datadir.owners import check_owners
+from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
+from paxos_rsm.etcd.maintenance_service import name_of
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.kinds import MachineKind
+from paxos_rsm.server.bootstrap.machine_code import MachineCode, recorded_raw_class
+from paxos_rsm.server.bootstrap.machine_kind import check_start, kind_of
+
+
+def open_unchanged(path: Path) -> DataDirectory:
+    """Opens and locks a data directory, and discards all writes. Raises the errors of :meth:`DataDirectory.open`."""
+    files = DryFiles()
+    check_owners(path, os.R_OK)
+    if (me := read_identity(files, str(path))) is None:
+        raise DirectoryUnusable(f"{path} has no file `identity`. Give the --data-dir of a server, or a copy")
+    return DataDirectory.open(
+        path,
+        files,
+        cluster_id=me.cluster_id,
+        member_id=me.member_id,
+        name=me.name,
+        draw_bits=secrets.randbits,
+    )
+
+
+class StoredLog:
+    """The reach of a data directory: the log has every slot after each of ``bases``, up to ``last_slot``.
+
+    The record that a slot is decided reaches the disk with a later write. So after a crash, the failing command and the
+    last acknowledged ones are only *accepted*. The reach therefore includes accepted slots, up to the first hole.
+    """
+
+    def __init__(self, directory: DataDirectory) -> None:
+        """Reads the saved states to check them. Raises ConfigError for the store or objects, and StorageError."""
+        self.directory = directory
+        kind, recovered = directory.identity.machine_kind, directory.recovered
+        # Releases up to 0.5.0 record only the class.
+        if not (kind == MachineKind.RAW if kind else recorded_raw_class(directory)):
+            raise ConfigError(
+                f"{directory.path} has no log of a raw state machine. For the key-value store and objects, see the "
+                "commands `log`, `undelete` and `object dump`"
+            )
+        self.damage = list(directory.snapshots.damaged)
+        """The errors of the saved states that cannot be used."""
+        saved = 0, *(info.slot for info in directory.snapshots.infos())
+        self.bases = [slot for slot in saved if slot >= recovered.compacted_through and self._is_intact(slot)]
+        """The slots of the usable states, oldest first. 0 is the state before slot 1."""
+        if not self.bases:
+            raise SnapshotDamaged(f"the snapshot before the log in {directory.path} is missing or damaged")
+        self.decided_slot = self.last_slot = recovered.decided_through
+        while self.last_slot + 1 in recovered.slots:
+            self.last_slot += 1
+
+    def _is_intact(self, slot: Slot) -> bool:
+        try:
+            if slot:
+                for _ in self.directory.snapshots.read(slot)[1]:
+                    pass
+            else:
+                self.directory.initial()
+        except SnapshotDamaged as error:
+            self.damage.append(error)
+            return False
+        return True
+
+    def check(self, machine: StateMachine) -> bool:
+        """Returns whether the code is known to be the server's. Raises ConfigError for another class or kind."""
+        if kind_of(machine) is not MachineKind.RAW:
+            raise ConfigError(f"--machine must name a raw state machine, and {name_of(machine)} is not one")
+        recorded, name = recorded_raw_class(self.directory), type(machine).__name__
+        if recorded and recorded.rpartition(".")[2] != name:  # the module may have been __main__
+            raise ConfigError(f"the state machine {recorded} wrote this log, but --machine names {name}")
+        check_start(self.directory, machine)
+        try:
+            return MachineCode(self.directory, self.directory.files, [machine]).check_as(recorded)
+        except ConfigError:  # a server would refuse this change
+            return False
+
+    def backup_head(self, machine: StateMachine, slot: Slot) -> BackupHead:
+        """Describes a backup of this cluster. Its lineage lets running clients follow a restore."""
+        me = self.directory.identity
+        ancestors = handed_down(me.ancestors, me.incarnation)
+        return BackupHead(0, me.cluster_id, me.member_id, slot, 0, name_of(machine), ancestors=ancestors)
