@@ -33,3 +33,5 @@ def test_a_fleet_recovers_from_a_restart_of_our_servers_and_of_etcd():
         [sys.executable, "-m", "benchmarks.fleet", *options, "idle", "all"], text=True
     )
     assert [printed.count(each) for each in ("CPU time per client", "3 views current")] == [2, 2]
+    assert printed.count("TLS group: ") == 2
+    assert " 0.0 handshakes" not in printed.splitlines()[0]
