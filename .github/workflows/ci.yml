@@ -16,6 +16,15 @@ jobs:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        # tests/project/test_ci.py compares these steps with those of .ci/run.
+        step: [test, check, docs, test-slow, campaigns, test-etcd, test-redis]
+        python: ["3.11"]
+        include:
+          - step: test
+            python: "3.15"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -23,11 +32,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: constraints.txt
       - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client redis-server
-      - run: .ci/run
+        if: startsWith(matrix.step, 'test-')
+      - run: .ci/run ${{ matrix.step }}
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

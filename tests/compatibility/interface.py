@@ -43,9 +43,10 @@ CAUGHT_BY = {TimeoutError, ConnectionError, OSError, ValueError, TypeError, Runt
 Field = descriptor_pb2.FieldDescriptorProto
 
 
-def interface() -> list[str]:
-    """Returns every line of this version."""
-    return [*python_names(), *commands(cli, "paxos-rsm"), *exit_codes(), *settings(), *messages(), *routes()]
+def interface(without: str | None = None) -> list[str]:
+    """Returns every line of this version. ``without`` names a module to leave out, which is then not imported."""
+    names = python_names(without)
+    return [*names, *commands(cli, "paxos-rsm"), *exit_codes(), *settings(), *messages(), *routes()]
 
 
 MADE_BY_CLIENTS = tuple(
@@ -92,10 +93,10 @@ def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
 # ---- Python ------------------------------------------------------------------------------------------------
 
 
-def python_names() -> Iterator[str]:
+def python_names(without: str | None) -> Iterator[str]:
     """Yields modules and classes with their members and bases, and the parameters of everything that can be called."""
     homes: dict[int, str] = {}
-    for path in public_paths():
+    for path in public_paths(without):
         value = pkgutil.resolve_name(path)
         home = homes.setdefault(id(value), path) if callable(value) else path
         if home != path:
@@ -108,12 +109,14 @@ def python_names() -> Iterator[str]:
             yield described(path, value)
 
 
-def public_paths() -> list[str]:
+def public_paths(without: str | None) -> list[str]:
     """Returns the documented names, the exports of their modules, and their short forms in ``paxos_rsm``."""
-    exported = [f"{each}.{name}" for each in MODULES for name in getattr(import_module(each), "__all__", ())]
-    names = [path.rpartition(".")[2] for path in DOCUMENTED]
+    documented = [path for path in DOCUMENTED if path.rpartition(".")[0] != without]
+    modules = [each for each in MODULES if each != without]
+    exported = [f"{each}.{name}" for each in modules for name in getattr(import_module(each), "__all__", ())]
+    names = [path.rpartition(".")[2] for path in documented]
     short = [f"paxos_rsm.{name}" for name in names if callable(getattr(paxos_rsm, name, None))]
-    return list(dict.fromkeys([*exported, *DOCUMENTED, *short]))
+    return list(dict.fromkeys([*exported, *documented, *short]))
 
 
 def class_members(path: str, value: type) -> Iterator[str]:
