@@ -7,6 +7,7 @@ Both have three members on this machine with their default settings, and PySyncO
 paxos_rsm through a client. With PySyncObj it is the third member. In both cases a proxy can lose the answers to it.
 """
 
+import argparse
 import ast
 import logging
 import multiprocessing
@@ -16,6 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from importlib.metadata import version
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -34,7 +36,6 @@ TIMEOUT_S = 5.0
 """Seconds until a call without a result fails."""
 POLL_S = 0.02
 BOLTS = 10
-KILLS = 5
 
 
 class NewInventory(Inventory):
@@ -273,9 +274,9 @@ def started(kind: Callable[[ExitStack], System]) -> Iterator[System]:
         yield system
 
 
-def leader_killed(kind: Callable[[ExitStack], System]) -> str:
+def leader_killed(kind: Callable[[ExitStack], System], kills: int) -> str:
     times, errors = [], set()
-    for _ in range(KILLS):
+    for _ in range(kills):
         with started(kind) as system:
             system.kill(system.leader())
             began = time.monotonic()
@@ -335,19 +336,20 @@ def lines(kind: Callable[[ExitStack], System]) -> str:
     return str(sum(map(bool, ast.unparse(tree).splitlines())))
 
 
-ROWS: Mapping[str, Callable[[Callable[[ExitStack], System]], str]] = {
-    "lines of the program": lines,
-    "the leader is killed": leader_killed,
-    "an answer is lost": answer_lost,
-    "all members are killed, and started again": all_killed,
-    "a rolling restart adds a method, which is called after each member": method_added,
-    '`add("bolt", "three")`': wrong_argument,
-}
-
-
 def main() -> None:
+    parser = argparse.ArgumentParser(description="Runs the same faults with PySyncObj and with paxos_rsm.")
+    parser.add_argument("--kills", type=int, default=5, help="how often the leader is killed")
+    given = parser.parse_args()
+    rows: Mapping[str, Callable[[Callable[[ExitStack], System]], str]] = {
+        "lines of the program": lines,
+        "the leader is killed": partial(leader_killed, kills=given.kills),
+        "an answer is lost": answer_lost,
+        "all members are killed, and started again": all_killed,
+        "a rolling restart adds a method, which is called after each member": method_added,
+        '`add("bolt", "three")`': wrong_argument,
+    }
     print(f"| | PySyncObj {version('pysyncobj')} | paxos_rsm |\n|---|---|---|")
-    for title, play in ROWS.items():
+    for title, play in rows.items():
         print(f"| {title} | {play(Theirs)} | {play(Ours)} |", flush=True)
 
 

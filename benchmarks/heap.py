@@ -4,6 +4,7 @@ Each round fills a new process with 1 GB of values and frees a random 90 % of th
 Pauses are measured in CPU time, so that other processes do not distort them.
 """
 
+import argparse
 import asyncio
 import ctypes
 import random
@@ -14,9 +15,6 @@ from statistics import median
 
 from paxos_rsm.util.os.heap import return_free_memory
 from paxos_rsm.util.os.resources import memory_bytes
-
-VALUES = 200_000
-ROUNDS = 3
 
 Method = Callable[[], Coroutine[None, None, None]]
 
@@ -39,11 +37,11 @@ async def longest_pause_ms(method: Method) -> float:
     return longest_s * 1000
 
 
-def measure(method: Method) -> tuple[float, float]:
+def measure(method: Method, count: int) -> tuple[float, float]:
     """Returns the resident megabytes after ``method``, and the longest pause of the event loop in milliseconds."""
     rng = random.Random(0)
-    values = [b"x" * rng.randint(2000, 8000) for _ in range(VALUES)]
-    for index in rng.sample(range(VALUES), VALUES * 9 // 10):
+    values = [b"x" * rng.randint(2000, 8000) for _ in range(count)]
+    for index in rng.sample(range(count), count * 9 // 10):
         values[index] = b""
         # A server allocates between two steps of a compaction, which makes glibc sort its free blocks.
         bytes(4096)
@@ -52,9 +50,14 @@ def measure(method: Method) -> tuple[float, float]:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description="Compares ways to return free memory to the system.")
+    parser.add_argument("--values", type=int, default=200_000, help="number of values of 2 to 8 kB")
+    parser.add_argument("--rounds", type=int, default=3)
+    given = parser.parse_args()
     with ProcessPoolExecutor(1, max_tasks_per_child=1) as pool:
         for method in (do_nothing, malloc_trim, return_free_memory):
-            sizes, pauses = zip(*pool.map(measure, [method] * ROUNDS), strict=True)
+            rounds = [pool.submit(measure, method, given.values).result() for _ in range(given.rounds)]
+            sizes, pauses = zip(*rounds, strict=True)
             print(f"{method.__name__}: {median(sizes):.0f} MB, longest pause {median(pauses):.1f} ms")
 
 

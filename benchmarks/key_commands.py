@@ -20,7 +20,7 @@ from paxos_rsm.lab.local.cluster import LocalCluster
 VALUE_BYTES = 100
 SMALL_FOLDER_KEYS = 1_000
 TXN_KEYS = 100
-LISTINGS = 9
+LISTINGS_PER_ROUND = 3
 
 
 def fill(cluster: LocalCluster, folder: bytes, count: int) -> dict[bytes, bytes]:
@@ -64,7 +64,8 @@ def main() -> None:
                     samples[title].append(args.keys / timed(target, "import", "-", stdin=exported)[0])
                 if {kv.key: kv.value for kv in target.client(timeout_s=30).scan()} != values:
                     raise RuntimeError("the imported keys differ from the original ones")
-        for prefix, count in (("small/", SMALL_FOLDER_KEYS), ("large/", args.keys)) * LISTINGS:
+        listings = LISTINGS_PER_ROUND * args.rounds
+        for prefix, count in (("small/", SMALL_FOLDER_KEYS), ("large/", args.keys)) * listings:
             samples[f"ls with {count:,} keys in a subfolder, ms"].append(
                 timed(source, "ls", prefix)[0] * 1_000
             )

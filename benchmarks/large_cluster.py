@@ -17,7 +17,6 @@ from paxos_rsm.client import AsyncClient
 from paxos_rsm.lab.local.cluster import LocalCluster
 
 IN_FLIGHT = 512
-QUIET_S = 8.0
 COMPACT_EVERY = 100_000
 """Number of writes between compactions, which keep the size of the state constant."""
 PATIENCE_S = 300.0
@@ -27,6 +26,10 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Measures a cluster with many keys.")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=100)
+    parser.add_argument("--log-mib", type=int, default=64, help="snapshot threshold and size of a log file")
+    parser.add_argument(
+        "--seconds", type=float, default=8.0, help="duration of the writes without a catch-up"
+    )
     return parser.parse_args()
 
 
@@ -109,7 +112,7 @@ class Measure:
         await asyncio.to_thread(self.cluster[follower].kill)
         was_at = self.cluster[leader].status().applied_slot
         await writer.write_until(self._poll(lambda: self.cluster[leader].status().compacted_slot > was_at))
-        deadline = time.monotonic() + QUIET_S
+        deadline = time.monotonic() + self.given.seconds
         quiet = await self._rates(writer, lambda: time.monotonic() > deadline)
         began = time.monotonic()
         self.cluster[follower].start()
@@ -158,7 +161,8 @@ class Measure:
 
 def main() -> None:
     given = arguments()
-    with LocalCluster(3) as cluster:
+    options = dict.fromkeys(("snapshot-log-bytes", "log-segment-bytes"), f"{given.log_mib}MiB")
+    with LocalCluster(3, options=options) as cluster:
         cluster.start()
         cluster.wait_for_leader(everyone=True)
         measure = Measure(cluster, given)

@@ -241,7 +241,7 @@ def member(
             continue
         if not began and done >= in_flight:
             began, used, done = time.monotonic(), time.process_time(), 0
-        if began and time.monotonic() - began > seconds:
+        if began and done and time.monotonic() - began > seconds:
             told.send((done / (time.monotonic() - began), (time.process_time() - used) / done * 1e6))
             began = float("inf")
         while waiting < in_flight:

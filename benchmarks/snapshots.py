@@ -18,13 +18,12 @@ from paxos_rsm import AsyncClient
 from paxos_rsm.lab.chaos.gaps import percentile
 from paxos_rsm.testing import LocalCluster
 
-KEYS, KEYS_AT_ONCE = 200_000, 1_000
-PUTS_PER_S, VALUE = 200, bytes(10_000)
-SNAPSHOT_LOG_BYTES = "16MiB"
+KEYS_AT_ONCE = 1_000
+VALUE = bytes(10_000)
 SNAPSHOTS = 3
 
 
-async def write_steadily(client: AsyncClient, until: asyncio.Future[None]) -> list[float]:
+async def write_steadily(client: AsyncClient, until: asyncio.Future[None], puts_per_s: float) -> list[float]:
     """Returns the latencies in ms, in ascending order."""
 
     async def put(due_s: float) -> float:
@@ -33,7 +32,7 @@ async def write_steadily(client: AsyncClient, until: asyncio.Future[None]) -> li
 
     due_s, puts = time.monotonic(), []
     while not until.done():
-        due_s += 1 / PUTS_PER_S
+        due_s += 1 / puts_per_s
         await asyncio.sleep(due_s - time.monotonic())
         puts.append(asyncio.create_task(put(due_s)))
     until.result()
@@ -48,27 +47,32 @@ def wait_for_snapshots(cluster: LocalCluster) -> None:
         time.sleep(2)  # more frequent calls would show in the p99
 
 
-async def load(cluster: LocalCluster) -> list[float]:
+async def load(cluster: LocalCluster, keys: int, puts_per_s: float) -> list[float]:
     async with AsyncClient(cluster[cluster.wait_for_leader()].endpoint, timeout_s=60) as client:
-        for first in range(0, KEYS, KEYS_AT_ONCE):
-            await asyncio.gather(*(client.put(f"key/{first + n}", bytes(100)) for n in range(KEYS_AT_ONCE)))
+        for first in range(0, keys, KEYS_AT_ONCE):
+            batch = range(first, min(first + KEYS_AT_ONCE, keys))
+            await asyncio.gather(*(client.put(f"key/{n}", bytes(100)) for n in batch))
         return await write_steadily(
-            client, asyncio.create_task(asyncio.to_thread(wait_for_snapshots, cluster))
+            client, asyncio.create_task(asyncio.to_thread(wait_for_snapshots, cluster)), puts_per_s
         )
 
 
-def measure(checkout: Path) -> dict[str, float]:
-    with cluster_of(checkout, options={"snapshot-log-bytes": SNAPSHOT_LOG_BYTES}) as cluster:
-        latencies = asyncio.run(load(cluster))
+def measure(checkout: Path, given: argparse.Namespace) -> dict[str, float]:
+    with cluster_of(checkout, options={"snapshot-log-bytes": given.log_bytes}) as cluster:
+        latencies = asyncio.run(load(cluster, given.keys, given.rate))
     return {"p50": percentile(latencies, 50), "p99": percentile(latencies, 99), "maximum": latencies[-1]}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--keys", type=int, default=200_000)
+    parser.add_argument("--rate", type=float, default=200, help="puts per second")
+    parser.add_argument("--log-bytes", default="16MiB", help="snapshot threshold")
     add_beside(parser)
     given = parser.parse_args()
-    measures = {each.name: partial(measure, each) for each in given.beside} | {OURS: partial(measure, ROOT)}
+    checkouts = {each.name: each for each in given.beside} | {OURS: ROOT}
+    measures = {name: partial(measure, each, given) for name, each in checkouts.items()}
     for figure, samples in take_turns(given.rounds, measures).items():
         print(f"{figure}, ms:", "; ".join(f"{name} {cell(samples[name])}" for name in measures))
 

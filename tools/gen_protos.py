@@ -50,16 +50,16 @@ def find_protos(proto_root: Path) -> list[str]:
 
 def generators() -> Path:
     """Returns the directory with the programs of `GENERATORS`. Installs them on first use."""
-    programs, from_message = ENVIRONMENT / "bin", ENVIRONMENT / "made-of.txt"
+    programs, stamp = ENVIRONMENT / "bin", ENVIRONMENT / "made-of.txt"
     wanted = "\n".join(GENERATORS)
-    if not from_message.exists() or from_message.read_text() != wanted:
+    if not stamp.exists() or stamp.read_text() != wanted:
         print(f"gen_protos: installing {', '.join(GENERATORS)} into {ENVIRONMENT}", file=sys.stderr)
         venv.create(ENVIRONMENT, clear=True, with_pip=True)
         install = [str(programs / "python"), "-m", "pip", "install", "-q", *GENERATORS]
         done = subprocess.run(install, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise GenerationError(f"the generators cannot be installed:\n{done.stderr.strip()}")
-        from_message.write_text(wanted)
+        stamp.write_text(wanted)
     return programs
 
 

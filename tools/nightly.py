@@ -84,6 +84,7 @@ def all_parts(seed: int) -> Iterator[Part]:
     yield part("previous", "test-previous")
     yield part("ageing", "ageing", missing="" if sys.platform == "linux" else "needs Linux")
     yield part("long", "test-long-servers")
+    yield part("benchmarks", "test-benchmarks")
     yield part("interop", "test-interop")
     has_api_server = shutil.which(os.environ.get("KUBE_APISERVER") or "kube-apiserver")
     yield part("kubernetes", "test-kubernetes", missing="" if has_api_server else "needs KUBE_APISERVER=path")

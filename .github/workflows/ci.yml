@@ -57,5 +57,5 @@ jobs:
             3.13
             3.12
             3.11
-      - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client
+      - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client nghttp2-client
       - run: make nightly

@@ -1,8 +1,8 @@
 """Compares this version with the promises of earlier releases.
 
-Each release has a folder here, named after its commit:
+``interfaces.txt`` has every name, parameter, flag, setting, message and route of the releases (``interface.py``,
+``promises.py``). Each release also has a folder here, named after its commit:
 
-``interface.txt``                 every name, parameter, flag, setting, message and route (``interface.py``)
 ``recipes.json``                  the forms of the ready-made objects (``recipes.py``), since servers compare them
 ``settings.toml``                 a value for each setting of a server
 ``commands.txt``                  commands with their output (``transcript.py``)
@@ -17,4 +17,4 @@ from pathlib import Path
 __all__ = ["FOLDER", "RELEASES"]
 
 FOLDER = Path(__file__).resolve().parent
-RELEASES = sorted(file.parent for file in FOLDER.glob("*/interface.txt"))
+RELEASES = sorted(file.parent for file in FOLDER.glob("*/settings.toml"))

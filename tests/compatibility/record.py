@@ -24,6 +24,7 @@ from paxos_rsm.testing import LocalCluster
 from tests.compatibility import FOLDER
 from tests.compatibility.interface import interface
 from tests.compatibility.pickles import pickled_results
+from tests.compatibility.promises import record_promises
 from tests.compatibility.recipes import recorded_forms
 from tests.compatibility.stores import contents, fill, fill_more
 from tests.compatibility.transcript import COMMANDS, transcript
@@ -56,7 +57,7 @@ def record(commit: str) -> None:
     """Records the package that this process has imported."""
     folder = FOLDER / commit
     folder.mkdir(exist_ok=True)
-    (folder / "interface.txt").write_text("\n".join(interface()) + "\n")
+    record_promises(commit, interface())
     (folder / "settings.toml").write_text("".join(settings()))
     (folder / "recipes.json").write_bytes(recorded_forms())
     (folder / "results.pickle").write_bytes(pickled_results())

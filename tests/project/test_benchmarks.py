@@ -1,4 +1,4 @@
-"""How the comparison turns samples into its table. ``tests/etcd/test_benchmarks.py`` runs it."""
+"""How the comparison turns samples into its table, and that a test runs each benchmark."""
 
 import re
 from pathlib import Path
@@ -9,6 +9,8 @@ import pytest
 from benchmarks.peers.stores import take_turns
 from benchmarks.peers.table import BEGIN, END, ETCD, OURS, SYSTEMS, ZOOKEEPER, Row, line, with_table
 from benchmarks.peers.unary import latencies_ms
+from tests.benchmarks.tiny_runs import RUN_BY, TINY_RUNS
+from tests.manual import ROOT
 
 PAGE = Path(__file__).parents[2] / "docs" / "concepts" / "performance.md"
 
@@ -75,3 +77,9 @@ def test_latencies_of_failed_calls_are_refused():
 def test_another_checkout_gets_a_column_but_is_not_a_peer():
     row = Row("puts/s", {"earlier": [900], OURS: [300], ETCD: [200]}, higher_is_better=True)
     assert line(row, ["earlier", OURS]) == "| puts/s | 900 (900–900) | 300 (300–300) | 1.50 |"
+
+
+def test_every_script_is_run_by_a_test():
+    assert {script.stem for script in ROOT.glob("benchmarks/*.py")} == {*TINY_RUNS, *RUN_BY}
+    for name, file in RUN_BY.items():
+        assert re.search(rf"benchmarks[./]{name}\b", (ROOT / file).read_text(encoding="utf-8")), name

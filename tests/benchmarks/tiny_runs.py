@@ -1,0 +1,41 @@
+"""How each benchmark is tested."""
+
+from typing import NamedTuple
+
+
+class TinyRun(NamedTuple):
+    arguments: str
+    last_figure: str
+    """A pattern for one of the last results that the script prints."""
+    needs: str | None = None
+
+
+TINY_RUNS = {
+    "beside_pysyncobj": TinyRun("--kills 1", r"after a restart: works \|", "pysyncobj"),
+    "distant_reads": TinyRun("--delay-ms 1 --seconds 0.1", r"quorum reads +\d"),
+    "failover": TinyRun("--kills 1", r"longest \d+ ms"),
+    "heap": TinyRun("--values 1000 --rounds 1", r"return_free_memory: \d+ MB"),
+    "key_commands": TinyRun("--keys 10 --rounds 1", r"ls with 10 keys in a subfolder, ms: \d"),
+    "large_cluster": TinyRun(
+        "--keys 100 --value-bytes 2000 --log-mib 1 --seconds 0.5", r"memory_mb_after \d"
+    ),
+    "large_state": TinyRun("--keys 100 --leases 10", r"\d bytes for a lease"),
+    "mirror": TinyRun("--changes 10 --rates 20 --seconds 0.5", r"the slowest after \d", "etcd"),
+    "objects": TinyRun("--seconds 0.1 --rounds 1", r"False, sequential +\d", "pysyncobj"),
+    "overload": TinyRun("--only links --rounds 1", r"kept its lock \| \d", "etcd"),
+    "replicated_sqlite": TinyRun("--megabytes 0.1 --seconds 0.1", r"the restored backup has all \d"),
+    "run": TinyRun("--runs 1 --seconds 0.1", r"serializable, 512 in flight: \d"),
+    "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
+    "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
+    "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),
+    "wire_servers": TinyRun("--rounds 1 --calls 100", r"grpc.aio +\d", "h2load"),
+}
+
+RUN_BY = {
+    "fleet": "tests/etcd/test_benchmarks.py",
+    "full_store": "tests/integration/overload/test_full_store.py",
+    "growth": "tests/etcd/test_benchmarks.py",
+    "pysyncobj_inventory": "benchmarks/beside_pysyncobj.py",
+    "timed_server": "benchmarks/growth.py",
+}
+"""The other scripts, each with the file that runs it."""
