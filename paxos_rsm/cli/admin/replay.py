@@ -7,6 +7,7 @@ import traceback
 from asyncio import CancelledError
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -68,7 +69,7 @@ def replay(
             if not log.check(instance):
                 warn("the code may have changed since the server ran, so clients may have got other results")
             bases = _report_reach(log, until, skip)
-            replayed = LogReplay(log, instance, skip, click.echo)
+            replayed = LogReplay(log, instance, skip, partial(print, flush=True))
             replayed.begin(bases[-1] if save else bases[0])
         replayed.run_through(until)
         if missed := min(replayed.to_skip, default=None):
