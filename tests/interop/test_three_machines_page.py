@@ -19,6 +19,7 @@ from tests.manual import ROOT, blocks
 PAGE = "docs/operate/deploy.md"
 RUNBOOK = "docs/operate/runbook.md"
 UPGRADES = "docs/operate/upgrades.md"
+MACHINE = "## Deploy a state machine"
 SERVERS = "db1", "db2", "db3"
 VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 FIREWALL = """nft -f - <<END
@@ -28,6 +29,7 @@ table inet page {{
         iif lo accept
         ct state established,related accept
         tcp dport 2379 accept
+        tcp dport 2381 ip saddr {fourth} accept
         tcp dport 2380 ip saddr != {fourth} accept
     }}
 }}
@@ -44,6 +46,26 @@ class Inventory(Replicated):
         self.stock[item] = self.stock.get(item, 0) + count
         return self.stock[item]
 
+"""
+BANK = """
+from paxos_rsm.machines.base import SimpleVersionedMachine
+
+class Bank(SimpleVersionedMachine):
+    code_version = {version}
+    total = 0
+
+    def apply(self, command, at):
+        self.total += int(command)
+        return self.query(b"")
+
+    def query(self, request):
+        return b"%d at version %d" % (self.total, self.cluster_version)
+
+    def dump(self):
+        return b"%d %d %d" % (self.total, self.cluster_version, self.time_ms)
+
+    def load(self, state):
+        self.total, self.cluster_version, self.time_ms = map(int, state.split())
 """
 
 
@@ -202,7 +224,7 @@ def test_objects_are_deployed_and_changed(computers, tmp_path):
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
     install, set_up, servers, start, users, *_ = (each.text for each in blocks(PAGE, end="## Deploy objects"))
-    declared, deploy, use = (each.text for each in blocks(PAGE, "## Deploy objects", "## systemd"))
+    declared, deploy, use = (each.text for each in blocks(PAGE, "## Deploy objects", MACHINE))
     for step in (install, set_up, servers, start, users):
         reader.type(step)
     (tmp_path / "pyproject.toml").write_text(f'[project]\nname = "shop"\nversion = "1.0"\n{declared}')
@@ -220,6 +242,50 @@ def test_objects_are_deployed_and_changed(computers, tmp_path):
     as_app = "--cert paxos/certs/app.crt --key paxos/certs/app.key"
     assert reader.type(f"paxos-rsm call shop motto {as_app}") == '"new"\n'
     assert re.findall(r"Object (\S+)", reader.type(f"paxos-rsm status {as_app}")) == ["shop"]
+
+
+@pytest.mark.timeout(1800)
+def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, tmp_path):
+    def build_bank(version):
+        (tmp_path / "pyproject.toml").write_text('[project]\nname = "bank"\nversion = "1.0"\n')
+        (tmp_path / "bank.py").write_text(BANK.format(version=version))
+        build(tmp_path, reader.fourth.path(HOME))
+
+    def submit(number):
+        return reader.type(f"paxos-rsm submit {number} --command-timeout 1m").strip()
+
+    reader = Reader(computers)
+    build(ROOT, reader.fourth.path(f"{HOME}/dist"))
+    install, _, servers, start, _, backups, monitoring, _, _, roll_out, _, set_up = (
+        each.text for each in blocks(PAGE)
+    )
+    copy, show, save = (each.text for each in blocks(RUNBOOK, "## Replay the log", "## A majority"))
+    restore = blocks(RUNBOOK, "## All servers are lost")[0].text.partition("\n")[2]
+
+    build_bank(1)
+    for step in (install, set_up, servers, start, backups.partition("\n")[2], monitoring):
+        reader.type(step)
+    reader.wait_until_well()
+    reader.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
+    assert submit(1) == "1 at version 1"
+    assert reader.type("ls /etc/prometheus/paxos").split() == ["alerts.yml", "targets.json"]
+    assert "only for monitoring" in reader.type(f"curl -sS http://{computers.addresses['db1']}:2381/log")
+
+    build_bank(2)
+    reader.type(roll_out.replace("shop-", "bank-"))
+    reader.wait_for("paxos-rsm submit 0", "1 at version 2")
+    reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+
+    # A wrong command is undone, and a later one stays.
+    submit(500)
+    submit(20)
+    reader.wait_for(f"paxos-rsm query '' --endpoints https://{computers.addresses['db1']}:2379", "521")
+    reader.type(copy)
+    (wrong,) = re.findall(r"(\S+) > b'500'", reader.type(show))
+    reader.type(save.replace("41.2", wrong))
+    reader.type("backup=repaired.db\n" + re.sub(r"--bump-revision \d+ --mark-compacted", "", restore))
+    reader.wait_until_well()
+    assert submit(0) == "21 at version 2"
 
 
 def build(project, folder):

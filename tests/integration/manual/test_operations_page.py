@@ -94,8 +94,8 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
         return [typed(here(block.text)) for block in blocks(name, **part) if not block.language]
 
     # The other blocks need systemd; tests/interop/test_three_machines_page.py runs them.
-    (doctor,), _, (verify,), (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,) = page(
-        "docs/operate/runbook.md", end=LOST_PASSWORD
+    (doctor,), _, (verify,), _, _, _, (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,) = (
+        page("docs/operate/runbook.md", end=LOST_PASSWORD)
     )
     ((bundle,),) = page("docs/operate/runbook.md", begin="## Asking for help")
     ((top,),) = page("docs/operate/monitoring.md")
