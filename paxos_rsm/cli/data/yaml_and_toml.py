@@ -63,7 +63,7 @@ def _from_toml(value: Any) -> Any:
     return b"%d" % value if type(value) is int else value
 
 
-class _YamlLoader(yaml.SafeLoader):
+class _YamlLoader(yaml.SafeLoader):  # type: ignore[misc]
     """Recognizes all of JSON's numbers. PyYAML follows YAML 1.1, in which ``1e-3`` is text."""
 
 
