@@ -7,6 +7,8 @@
 
 ``protos/`` describes the services. ``Paxos`` is on the ports for peers, all others are on those for clients.
 ``examples/stubs.py`` is a complete program.
+
+:class:`ServiceMachine` replicates your own service, and :class:`ServiceChannel` calls it. See ``examples/bank/``.
 """
 
 from paxos_rsm._proto import (
@@ -29,13 +31,18 @@ from paxos_rsm._proto import (
     maintenance_pb2_grpc,
     paxos_pb2,
     paxos_pb2_grpc,
+    servicer_pb2,
     session_pb2,
     session_pb2_grpc,
     watch_pb2,
     watch_pb2_grpc,
 )
+from paxos_rsm.services.servicer.channel import ServiceChannel
+from paxos_rsm.services.servicer.machine import ServiceMachine
 
 __all__ = [
+    "ServiceChannel",
+    "ServiceMachine",
     "access_pb2",
     "admin_pb2",
     "admin_pb2_grpc",
@@ -55,6 +62,7 @@ __all__ = [
     "maintenance_pb2_grpc",
     "paxos_pb2",
     "paxos_pb2_grpc",
+    "servicer_pb2",
     "session_pb2",
     "session_pb2_grpc",
     "watch_pb2",

@@ -72,7 +72,7 @@ def parse(output: str) -> Load:
     return Load(float(rate[1]), int(requests[1]), int(requests[2]), int(body[1]))
 
 
-def h2load(endpoint: str, method: str, request: bytes, *options: str) -> Load:
+def h2load(endpoint: str, method: str, request: bytes, *options: str, package: str = "etcdserverpb") -> Load:
     """Repeats a request over one connection. Raises RuntimeError if ``h2load`` is missing or fails."""
     if which("h2load") is None:
         raise RuntimeError("h2load is not installed; on Debian and Ubuntu: apt-get install -y nghttp2-client")
@@ -80,7 +80,7 @@ def h2load(endpoint: str, method: str, request: bytes, *options: str) -> Load:
         body.write(b"\0" + len(request).to_bytes(4, "big") + request)
         body.flush()
         headers = ("-H", "content-type: application/grpc", "-H", "te: trailers")
-        url = f"http://{endpoint}/etcdserverpb.{method}"
+        url = f"http://{endpoint}/{package}.{method}"
         command = ["h2load", "--npn-list=h2", *options, *headers, "-d", body.name, url]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:

@@ -10,12 +10,18 @@ class MachineKind(StrEnum):
     """The key-value store, with or without objects."""
     OBJECT = "object"
     RAW = "raw"
+    SERVICE = "service"
+
+
+RAW_KINDS = (MachineKind.RAW, MachineKind.SERVICE)
+"""The kinds for which every member runs the user's code on each command."""
 
 
 _DESCRIPTIONS: dict[str, str] = {
     MachineKind.STORE: "the key-value store (no --machine)",
     MachineKind.OBJECT: "one replicated object (--machine with a Replicated class)",
     MachineKind.RAW: "a raw state machine (--machine module:Class)",
+    MachineKind.SERVICE: "a gRPC service (--machine with a ServiceMachine class)",
 }
 
 

@@ -17,7 +17,13 @@ from paxos_rsm.errors import (
 from paxos_rsm.rpc.failures import error_of
 from paxos_rsm.services.embedded import TIMEOUT_S, EmbeddedQuery
 from paxos_rsm.services.identity import SERVER
-from paxos_rsm.services.own_sessions import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES, OwnSessions, fail
+from paxos_rsm.services.own_sessions import (
+    COMMAND_OVERHEAD_BYTES,
+    FRAME_HEAD_BYTES,
+    OwnSessions,
+    Waiter,
+    fail,
+)
 from paxos_rsm.services.queries import Queries
 from paxos_rsm.services.rpc import status_of_error
 from paxos_rsm.settings.definitions import Tuning
@@ -59,23 +65,31 @@ class EmbeddedClient:
         self._queries, self._loop, self._tuning = queries, queries.loop, tuning
         self._request_bytes_max = tuning.frame_bytes_max - FRAMING_BYTES
         self._own = OwnSessions(replica, tuning, session_count=1, encode=replica.state.encode_results)
-        self._unsent: OrderedDict[asyncio.Future[bytes], bytes] = OrderedDict()
-        self._command_deadlines: dict[asyncio.Future[bytes], float] = {}
-        self._query_deadlines: dict[asyncio.Future[bytes], float] = {}
+        self._unsent: OrderedDict[Waiter, bytes] = OrderedDict()
+        self._command_deadlines: dict[Waiter, float] = {}
+        self._query_deadlines: dict[Waiter, float] = {}
         self._is_ticking = self._is_sending = self._has_leader = False
         replica.watch_leader(self._leader_changed)
         replica.watch_applied(self._send_soon)
 
     async def submit(self, command: bytes, timeout_s: float | None) -> bytes:
-        deadline = self._begin_call(command, timeout_s)
         result: asyncio.Future[bytes] = self._loop.create_future()
-        self._unsent[result], self._command_deadlines[result] = command, deadline
-        self._send_soon()
+        self.send(command, result, timeout_s)
         try:
             return await result
         finally:
-            del self._command_deadlines[result]
-            self._unsent.pop(result, None)
+            self.forget(result)
+
+    def send(self, command: bytes, waiter: Waiter, timeout_s: float | None) -> None:
+        """Like :meth:`submit`, without a coroutine. Call :meth:`forget` when the waiter is done."""
+        self._command_deadlines[waiter] = self._begin_call(command, timeout_s)
+        self._unsent[waiter] = command
+        self._send_soon()
+
+    def forget(self, waiter: Waiter) -> None:
+        """Stops watching the deadline of a command, and drops the command if it has not been sent."""
+        self._command_deadlines.pop(waiter, None)
+        self._unsent.pop(waiter, None)
 
     async def query(
         self, request: bytes, serializable: bool, wait_s: float, timeout_s: float | None
@@ -142,15 +156,14 @@ class EmbeddedClient:
         """Fails the calls whose deadline has passed. One timer for all is cheaper than one for each."""
         now = self._loop.time()
         for deadlines in (self._command_deadlines, self._query_deadlines):
-            for call, deadline in deadlines.items():
-                if deadline <= now:
-                    fail(call, self._deadline_error(call))
+            for call in [call for call, deadline in deadlines.items() if deadline <= now]:
+                fail(call, self._deadline_error(call))
         self._send_soon()  # capacity can also become free without an applied slot
         self._is_ticking = bool(self._command_deadlines or self._query_deadlines)
         if self._is_ticking:
             self._loop.call_later(STEP_S, self._tick)
 
-    def _deadline_error(self, call: "asyncio.Future[bytes]") -> ClientError:
+    def _deadline_error(self, call: Waiter) -> ClientError:
         if call in self._command_deadlines and call not in self._unsent:
             return UnknownOutcome("there was no result in time; the command may still be executed")
         if not self._has_leader:

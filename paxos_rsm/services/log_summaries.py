@@ -19,6 +19,7 @@ from paxos_rsm.machines.frames import BadFrame, Frame
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import FRAME_INDEX_BITS
 from paxos_rsm.services.pace import Pace
+from paxos_rsm.services.servicer import is_service
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 STEP_COMMANDS = 200
@@ -53,6 +54,7 @@ class BatchSummarizer:
         self._has_store = isinstance(machine, KeyValueMachine)
         self._has_objects = isinstance(machine, EffectStateMachine)
         self._notices = {CLOCK, *machine.versions} if isinstance(machine, VersionedStateMachine) else set()
+        self._service = type(machine) if is_service(type(machine)) else None
         self._pace = Pace()
         self._count = 0
 
@@ -84,7 +86,8 @@ class BatchSummarizer:
 
     def _timeout(self, timeout: Timeout) -> LoggedCommand:
         if timeout.timer in self._notices:
-            return LoggedCommand(op="change_class" if isinstance(timeout, NewForm) else "notice")
+            changes_class = isinstance(timeout, NewForm) and self._service is None
+            return LoggedCommand(op="change_class" if changes_class else "notice")
         if self._has_store and timeout.timer > 0:  # the timers of objects are negative
             return LoggedCommand(op="lease_expire", subject=f"{timeout.timer:016x}")
         return LoggedCommand(op="timer")
@@ -98,8 +101,13 @@ class BatchSummarizer:
         return await self._call(data) if summary is None else summary
 
     async def _call(self, data: bytes) -> LoggedCommand:
-        """Summarizes a call of an object. Of any other command, it reveals only the size."""
+        """Summarizes a call of an object or a service. Of any other command, it reveals only the size."""
         await self._pause_if_due()
+        if self._service is not None:
+            from paxos_rsm.services.servicer import calls, schema
+
+            if (path := calls.decode_call(data).path) in schema.schema_of(self._service).methods:
+                return LoggedCommand(op="call", subject=path[1:])
         if self._has_objects and (call := (NAMED_CALL if self._has_store else UNNAMED_CALL).match(data)):
             return LoggedCommand(
                 op="call", subject=b".".join(call.groups()).decode(errors="backslashreplace")

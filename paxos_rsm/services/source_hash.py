@@ -14,6 +14,7 @@ _NOT_USERS = sys.stdlib_module_names | {"paxos_rsm"}
 def source_hash(cls: type) -> str:
     """Returns a hash of the user's modules that define a class and its bases. Empty if they cannot be compared."""
     names = [each.__module__ for each in cls.__mro__ if each.__module__.partition(".")[0] not in _NOT_USERS]
+    names = [name for name in names if not name.endswith("_pb2_grpc")]  # it differs between generators
     if not names or {"__main__", "__mp_main__"} & set(names):  # a main program may have its member's settings
         return ""
     try:

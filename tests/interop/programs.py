@@ -6,6 +6,7 @@ that need it are skipped, and the end of the output lists them.
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -23,7 +24,9 @@ __all__ = [
     "etcdctl35",
     "go_client",
     "grpcio",
+    "grpcurl",
     "node_modules",
+    "oldest_protobuf",
     "patroni",
     "postgresql",
     "released_suite",
@@ -115,6 +118,23 @@ def _run(arguments: list[str], environment: dict[str, str] | None = None, folder
 def grpcio(version: str) -> str:
     """Returns a Python with this version of grpcio. Raises Unavailable."""
     return _python_with(f"grpcio-{version}", f"grpcio=={version}", f"grpcio-tools=={version}")
+
+
+def oldest_protobuf() -> Path:
+    """Returns a folder for PYTHONPATH with the oldest supported protobuf and its generator. Raises Unavailable."""
+    (version,) = re.findall(r"protobuf>=([\d.]+)", " ".join(_requirements()))
+    folder, packages = KEPT / f"protobuf-{version}", (f"protobuf=={version}", f"grpcio-tools=={GRPCIO_OLD}")
+    if not folder.exists():
+        _run([sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", str(folder), *packages])
+    return folder
+
+
+def grpcurl() -> str:
+    """Returns the path of grpcurl, which Debian lacks. Raises Unavailable."""
+    path = _which("grpcurl")
+    if path is None:
+        raise Unavailable("put grpcurl on the PATH; conda-forge has it")
+    return path
 
 
 @cache

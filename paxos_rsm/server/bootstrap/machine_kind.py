@@ -10,10 +10,11 @@ from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.effects import EffectStateMachine
-from paxos_rsm.machines.kinds import MachineKind, describe_kind
+from paxos_rsm.machines.kinds import RAW_KINDS, MachineKind, describe_kind
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor, version_of
 from paxos_rsm.server.bootstrap.machine_code import NAME, MachineCode, recorded_raw_class
+from paxos_rsm.services.servicer import is_service
 
 log = logging.getLogger(__name__)
 
@@ -21,6 +22,8 @@ log = logging.getLogger(__name__)
 def kind_of(machine: StateMachine) -> MachineKind:
     if isinstance(machine, KeyValueMachine):
         return MachineKind.STORE
+    if is_service(type(machine)):
+        return MachineKind.SERVICE
     return MachineKind.OBJECT if isinstance(machine, EffectStateMachine) else MachineKind.RAW
 
 
@@ -58,7 +61,7 @@ def check_rescue(directory: DataDirectory, machine: StateMachine) -> None:
     the code must be unchanged too.
     """
     recorded, name = recorded_raw_class(directory), type(machine).__name__
-    is_recorded_raw = kind_of(machine) is MachineKind.RAW and bool(recorded)
+    is_recorded_raw = kind_of(machine) in RAW_KINDS and bool(recorded)
     if is_recorded_raw and recorded.rpartition(".")[2] != name:
         raise ConfigError(
             f"the state machine {recorded} wrote {directory.path}, but --machine names {name}. Correct --machine. "

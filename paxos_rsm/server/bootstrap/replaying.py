@@ -14,6 +14,8 @@ from paxos_rsm.machines.base import Caller, Position, StateMachine
 from paxos_rsm.machines.failures import calling, guarded_slices
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.stored_log import StoredLog
+from paxos_rsm.services.servicer import is_service
+from paxos_rsm.services.servicer.text import call_text, result_text
 
 
 class LogReplay(SessionMachine):
@@ -70,7 +72,11 @@ class LogReplay(SessionMachine):
 
     def _print(self, at: Position, mark: str, command: bytes, result: bytes | None = None) -> None:
         """Shows a command, or its result if that is given, as one escaped line."""
-        self._show(f"{at.slot}.{at.index} {mark} {command if result is None else result!r}")
+        if is_service(type(self._machine)):
+            text = call_text(command) if result is None else result_text(command, result)
+        else:
+            text = repr(command if result is None else result)
+        self._show(f"{at.slot}.{at.index} {mark} {text}")
 
     def _failed(self, at: Position, count: int, method: str, what: str) -> MachineFailed:
         """Names the position as the output does, and omits the advice for servers."""

@@ -13,7 +13,7 @@ from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.etcd.maintenance_service import name_of
 from paxos_rsm.machines.base import StateMachine
-from paxos_rsm.machines.kinds import MachineKind
+from paxos_rsm.machines.kinds import RAW_KINDS
 from paxos_rsm.server.bootstrap.machine_code import MachineCode, recorded_raw_class
 from paxos_rsm.server.bootstrap.machine_kind import check_start, kind_of
 
@@ -46,7 +46,7 @@ class StoredLog:
         self.directory = directory
         kind, recovered = directory.identity.machine_kind, directory.recovered
         # Releases up to 0.5.0 record only the class.
-        if not (kind == MachineKind.RAW if kind else recorded_raw_class(directory)):
+        if not (kind in RAW_KINDS if kind else recorded_raw_class(directory)):
             raise ConfigError(
                 f"{directory.path} has no log of a raw state machine. For the key-value store and objects, see the "
                 "commands `log`, `undelete` and `object dump`"
@@ -76,7 +76,7 @@ class StoredLog:
 
     def check(self, machine: StateMachine) -> bool:
         """Returns whether the code is known to be the server's. Raises ConfigError for another class or kind."""
-        if kind_of(machine) is not MachineKind.RAW:
+        if kind_of(machine) not in RAW_KINDS:
             raise ConfigError(f"--machine must name a raw state machine, and {name_of(machine)} is not one")
         recorded, name = recorded_raw_class(self.directory), type(machine).__name__
         if recorded and recorded.rpartition(".")[2] != name:  # the module may have been __main__

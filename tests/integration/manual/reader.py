@@ -13,8 +13,8 @@ from tests.integration.waiting import eventually
 from tests.manual import blocks
 
 ENDLESS = re.compile("python examples/worker.py|paxos-rsm log --follow")
-ELSEWHERE = {"make": "", "etcdctl": "etcdctl", "curl": "curl"}
-"""Commands that need other programs, or the whole repository."""
+ELSEWHERE = {"make": "", "etcdctl": "etcdctl", "curl": "curl", "grpcurl": "grpcurl", "pip": ""}
+"""Commands that need other programs, the whole repository or a package index."""
 OWN_CLASS = re.compile(r"class (\w+)\(Replicated\)")
 USED_CLASS = re.compile(r"client\.object\((\w+), \"(\w+)\"\)")
 OUTPUT = re.compile(r"^ *print\(.*\) +# (.*)$", re.MULTILINE)
@@ -75,6 +75,8 @@ class Reader(Terminal):
                 continue
             if line.startswith("paxos-rsm cluster"):
                 self.start_cluster(line)
+            elif "grpc_tools.protoc" in line:  # at once, because a cluster in the same block needs its output
+                self.type(line)
             elif ENDLESS.match(line):
                 self.start(line)
             else:

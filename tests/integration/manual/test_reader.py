@@ -30,6 +30,7 @@ def reader(tmp_path, monkeypatch):
 
 def test_the_pages_in_their_order(reader):
     reader.read("README.md")
+    assert "n: 1\n" in reader.printed
     assert "ticket 1 for alice" in reader.printed
     reader.read("docs/start/tutorial.md", end="## 6.")
     eventually(lambda: "HELLO" in reader.type("paxos-rsm get done/1"), "result of the worker")

@@ -1,0 +1,149 @@
+"""Compares examples/bank on three members with the same servicer on one unreplicated grpcio server.
+
+    python -m benchmarks.service --rounds 7 --seconds 1
+
+``h2load`` sends the calls over one connection, to the leader. It cannot vary a header, so the rows that compare calls
+with and without an idempotency key use a Python client. Each load is checked against the balance of its account.
+The grpcio server has one worker thread, because the servicer has no locks. It ignores keys.
+"""
+
+import argparse
+import asyncio
+import multiprocessing
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+from multiprocessing.connection import Connection
+from pathlib import Path
+from uuid import uuid4
+
+import grpc
+
+from benchmarks.peers.stores import take_turns
+from benchmarks.peers.table import cell
+from benchmarks.peers.unary import Load, h2load, lasting, settled
+from benchmarks.run import cpu_s
+from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.wire.channel import Channel
+
+EXAMPLE = Path(__file__).resolve().parents[1] / "examples" / "bank"
+IN_FLIGHT = 64
+ACCOUNT = b"\x0a\x03ann"  # name: "ann"
+DEPOSIT = ACCOUNT + b"\x10\x01"  # cents: 1
+
+
+def serve_with_grpcio(parent: Connection) -> None:
+    server = grpc.server(ThreadPoolExecutor(1))
+    import_module("bank_pb2_grpc").add_BankServicer_to_server(import_module("bank").Bank(), server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    parent.send(port)
+    parent.poll(None)  # until the parent closes its end
+    server.stop(None)
+
+
+@contextmanager
+def grpcio_server() -> Iterator[tuple[str, int | None]]:
+    """Yields the endpoint and the process ID."""
+    ours, theirs = multiprocessing.Pipe()
+    process = multiprocessing.get_context("spawn").Process(target=serve_with_grpcio, args=(theirs,))
+    process.start()
+    theirs.close()
+    with ours:
+        yield f"127.0.0.1:{ours.recv()}", process.pid
+    process.join()
+
+
+def balance(endpoint: str) -> int:
+    with grpc.insecure_channel(endpoint) as channel:
+        request = import_module("bank_pb2").GetAccountRequest.FromString(ACCOUNT)
+        return int(import_module("bank_pb2_grpc").BankStub(channel).GetAccount(request, timeout=60).cents)
+
+
+def with_h2load(method: str, request: bytes, in_flight: int, endpoint: str, seconds: float) -> Load:
+    load = h2load(endpoint, method, request, f"-m{in_flight}", lasting(seconds), package="bank")
+    if load.body_bytes < load.succeeded * len(b"\0size" + DEPOSIT):  # h2load ignores grpc-status
+        raise RuntimeError(f"some of {load.succeeded:,} calls of {method} had no response")
+    return load
+
+
+def with_python(endpoint: str, seconds: float, *, has_keys: bool) -> Load:
+    async def deposit(channel: Channel) -> int:
+        count = 0
+        while time.monotonic() < began + seconds:
+            metadata = (("idempotency-key", str(uuid4())),) if has_keys else ()
+            await channel.unary("/bank.Bank/Deposit", DEPOSIT, metadata=metadata)
+            count += 1
+        return count
+
+    async def run() -> int:
+        channel = Channel(endpoint)
+        try:
+            return sum(await asyncio.gather(*(deposit(channel) for _ in range(IN_FLIGHT))))
+        finally:
+            await channel.close()
+
+    began = time.monotonic()
+    count = asyncio.run(run())
+    return Load(count / (time.monotonic() - began), count, count, 0)
+
+
+LOADS = {
+    "commands, 64 in flight": partial(with_h2load, "Bank/Deposit", DEPOSIT, IN_FLIGHT),
+    "queries, 64 in flight": partial(with_h2load, "Bank/GetAccount", ACCOUNT, IN_FLIGHT),
+    "commands, sequential": partial(with_h2load, "Bank/Deposit", DEPOSIT, 1),
+    "queries, sequential": partial(with_h2load, "Bank/GetAccount", ACCOUNT, 1),
+    "commands from Python, 64 in flight": partial(with_python, has_keys=False),
+    "commands from Python, 64 in flight, with keys": partial(with_python, has_keys=True),
+}
+
+
+def measure(title: str, endpoint: str, pids: Sequence[int | None], seconds: float) -> dict[str, float]:
+    cents, before_s = settled(balance, endpoint), cpu_s(*pids)
+    load = LOADS[title](endpoint, seconds)
+    used_s, deposited = cpu_s(*pids) - before_s, balance(endpoint) - cents
+    if title.startswith("commands") and not load.succeeded <= deposited <= load.started:
+        raise RuntimeError(f"{load.succeeded:,} deposits succeeded, but the bank has executed {deposited:,}")
+    return {"calls/s": load.calls_per_s, "CPU µs": used_s / max(load.succeeded, 1) * 1e6}
+
+
+def compare(rounds: int, seconds: float) -> None:
+    with LocalCluster(3, machine="bank:Bank") as cluster, grpcio_server() as (alone, pid):
+        print(
+            "| | three members, calls/s | grpcio, calls/s | three members, CPU µs/call | grpcio, CPU µs/call |"
+        )
+        print("|---|---|---|---|---|")
+        for title in LOADS:
+            leader = str(cluster[cluster.wait_for_leader()].endpoint)
+            measures = {
+                "ours": partial(measure, title, leader, [each.pid for each in cluster], seconds),
+                "grpcio": partial(measure, title, alone, [pid], seconds),
+            }
+            cells = [
+                cell(figure[name]) for figure in take_turns(rounds, measures).values() for name in measures
+            ]
+            print(f"| {title} | {' | '.join(cells)} |", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--seconds", type=float, default=1, help="duration of each load")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copy(EXAMPLE / "bank.py", folder)
+        flags = [f"-I{EXAMPLE}", f"--python_out={folder}", f"--grpc_python_out={folder}"]
+        subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *flags, "bank.proto"], check=True)
+        sys.path.insert(0, folder)  # the servers inherit it
+        compare(options.rounds, options.seconds)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,173 @@
+"""Serves the methods of a ServiceMachine to plain gRPC clients, on the client port.
+
+The server's own session carries a command through elections. But a lost connection leaves the outcome unknown, so a
+client that retries needs an idempotency key. Calls are answered by callbacks, which cost less than a task for each.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import cast
+
+from paxos_rsm import errors
+from paxos_rsm.services.deadlines import Deadlines
+from paxos_rsm.services.embedded import TIMEOUT_S
+from paxos_rsm.services.embedded_client import STEP_S, STOPPED, EmbeddedClient
+from paxos_rsm.services.queries import UNCONFIRMED, PendingQuery, Queries
+from paxos_rsm.services.rpc import Methods, status_of_error
+from paxos_rsm.services.servicer import calls
+from paxos_rsm.services.servicer.machine import ServiceMachine
+from paxos_rsm.services.servicer.schema import schema_of
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+BUSY = "not executed: too many commands wait at this server; retry later, or use another one"
+
+
+class ServicePort:
+    """Begins the calls of a user's service, and keeps them within the server's memory budget.
+
+    The size of a response is known only after the method has run. So a call first reserves as much as the method's
+    previous response took, which makes the rest of a burst wait before it is executed.
+    """
+
+    def __init__(self, queries: Queries, client: EmbeddedClient, pending_bytes_max: int) -> None:
+        machine = cast(ServiceMachine, queries.machine)
+        self.queries = queries
+        self.client = client
+        self.schema = schema_of(type(machine))
+        self.unconfirmed = Deadlines(TIMEOUT_S)
+        """The queries that wait for a read index."""
+        self.free_bytes = pending_bytes_max
+        """Capacity for further commands. The budget itself counts only large requests."""
+        self._keys = {calls.IDEMPOTENCY_KEY, *machine.metadata_keys}
+        self._response_bytes: Counter[str] = Counter()
+
+    def methods(self, built_in: Methods) -> Methods:
+        """Returns the machine's methods. Raises ConfigError if one of its services is among the ``built_in`` ones."""
+        if taken := self.schema.services.keys() & {path.split("/")[1] for path in built_in}:
+            raise errors.ConfigError(f"every server has {min(taken)}; remove it from your class")
+        refuse = partial(ServerCall.fail, code=StatusCode.UNIMPLEMENTED, details=calls.NO_STREAMS)
+        methods = {path: RpcMethod(refuse, takes_stream=True) for path in self.schema.stream_paths}
+        for path, method in self.schema.methods.items():
+            methods[path] = RpcMethod(partial(self._begin, method.is_query))
+        return methods
+
+    def _begin(self, is_query: bool, call: ServerCall) -> None:
+        metadata = [(key, value) for key, value in call.invocation_metadata() if key in self._keys]
+        encoded = calls.encode_call(call.path, call.request, metadata)
+        if is_query:
+            _PortQuery(self, call, encoded).start()
+        elif self.free_bytes <= 0:
+            call.fail(StatusCode.RESOURCE_EXHAUSTED, BUSY)
+        else:
+            key = next((value for name, value in metadata if name == calls.IDEMPOTENCY_KEY), "")
+            _PortCommand(self, call, encoded, has_key=bool(key)).send()
+
+    def may_execute(self, call: ServerCall, resume: Callable[[], None]) -> bool:
+        """Reserves memory for the expected response. If there is none, returns False, and calls ``resume`` later."""
+        memory = call.response_memory
+        if call.is_over or memory.waits_for_client(resume):
+            return False
+        return memory.try_reserve(self._response_bytes[call.path], resume)
+
+    def answer(self, call: ServerCall, result: bytes, resume: Callable[[], None]) -> None:
+        """Ends a call with its result. If there is no memory for that, calls ``resume`` later instead."""
+        self._response_bytes[call.path] = len(result)
+        if call.response_memory.try_reserve(len(result), resume):
+            try:
+                call.answer(calls.response_of(result))
+            except StatusError as error:
+                call.fail(error.code, error.details)
+
+
+class _PortCommand:
+    """A call that waits for the result of its command. Implements Waiter."""
+
+    def __init__(self, port: ServicePort, call: ServerCall, command: bytes, *, has_key: bool) -> None:
+        self._port, self._call, self._command, self._has_key = port, call, command, has_key
+        port.free_bytes -= len(command)
+        call.on_end = self._release
+
+    def _release(self) -> None:
+        self._port.free_bytes += len(self._command)
+        self._port.client.forget(self)
+
+    def send(self) -> None:
+        port, call = self._port, self._call
+        if port.queries.waiting.closed:
+            call.fail(StatusCode.UNAVAILABLE, STOPPED)
+        elif port.may_execute(call, self.send):
+            if call.incoming is not None:
+                call.incoming.arrived()  # after a wait for memory, the budget would take the client for slow
+            # With a key, the caller can try another member. Without one, giving up early only loses the outcome.
+            timeout_s = None if self._has_key or call.deadline is None else math.inf
+            try:
+                port.client.send(self._command, self, timeout_s)
+            except errors.PaxosRsmError as error:
+                self.set_exception(error)
+
+    def done(self) -> bool:
+        return self._call.is_over
+
+    def set_result(self, result: bytes) -> None:
+        self._port.client.forget(self)
+        self._port.answer(self._call, result, partial(self.set_result, result))
+
+    def set_exception(self, error: BaseException) -> None:
+        """Fails the call. Libraries retry after UNAVAILABLE, so an unknown outcome gets that only with a key."""
+        is_unsent = isinstance(error, errors.DeadlineExceeded)
+        if is_unsent or (self._has_key and isinstance(error, errors.UnknownOutcome)):
+            error = errors.Unavailable(str(error))
+        self._call.fail(*status_of_error(error))
+
+
+class _PortQuery(PendingQuery):
+    """A call of a query until its answer, or until another instance takes over after WAIT_S. Implements Expiring."""
+
+    def __init__(self, port: ServicePort, call: ServerCall, request: bytes) -> None:
+        super().__init__(port.queries, serializable=False, wait_s=calls.WAIT_S)
+        self._port, self._call, self._request = port, call, request
+
+    def start(self) -> None:
+        if self._queries.waiting.closed:
+            self._call.fail(StatusCode.UNAVAILABLE, STOPPED)
+        elif not self._call.is_over:
+            self._call.on_end = self.cancel
+            self._port.unconfirmed.add(self)
+            self.begin()
+
+    def expire(self) -> None:
+        self._call.fail(StatusCode.UNAVAILABLE, UNCONFIRMED)
+
+    def _fail(self, error: errors.PaxosRsmError) -> None:
+        """Asks again until :meth:`expire`, so that the query outlasts an election."""
+        self._queries.loop.call_later(STEP_S, self.begin)
+
+    def _woken(self, has_changed: bool) -> None:
+        if has_changed:
+            super()._woken(has_changed)
+        else:
+            _PortQuery(self._port, self._call, self._request).start()
+
+    def _due(self) -> None:
+        """Executes the query. If its result finds no memory, the result is dropped, and the query runs again later."""
+        port, queries, call = self._port, self._queries, self._call
+        port.unconfirmed.discard(self)
+        if not port.may_execute(call, self._due):
+            return
+        try:
+            result = queries.execute(queries.replica.state.query, self._request, None)
+            has_old_time = queries.waiting.time.was_old()
+        except (errors.Unavailable, errors.MachineFailed) as error:
+            call.fail(StatusCode.UNAVAILABLE, str(error))
+        except Exception as error:
+            call.fail(*status_of_error(queries.failure(error)))
+        else:
+            if self._postpone(self._request, is_empty=result == calls.NO_ANSWER, has_old_time=has_old_time):
+                call.waits_for_change |= result == calls.NO_ANSWER
+                call.mark_request_idle()
+                call.response_memory.end_reservation()
+            else:
+                port.answer(call, result, self._due)

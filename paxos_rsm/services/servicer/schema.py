@@ -1,0 +1,116 @@
+"""Finds the methods of a servicer in its generated code, and refuses a class that cannot be replicated."""
+
+import inspect
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from importlib import import_module
+from types import SimpleNamespace
+from typing import Any, TypeAlias
+
+from google.protobuf import descriptor_pool
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, MethodOptions
+from google.protobuf.message_factory import GetMessageClass
+
+Descriptor: TypeAlias = Any
+"""Describes a file, service, method, message or field. Each implementation of protobuf has other classes for them."""
+
+
+class UserMethod:
+    """A unary method of a user's proto."""
+
+    def __init__(self, descriptor: Descriptor) -> None:
+        self.name: str = descriptor.name
+        self.path = _path_of(descriptor)
+        self.request_type = GetMessageClass(descriptor.input_type)
+        self.response_type = GetMessageClass(descriptor.output_type)
+        self.is_query: bool = descriptor.GetOptions().idempotency_level == MethodOptions.NO_SIDE_EFFECTS
+
+
+def find_method(path: str) -> UserMethod:
+    """Returns a method of an imported proto. Raises KeyError."""
+    return UserMethod(descriptor_pool.Default().FindMethodByName(path[1:].replace("/", ".")))
+
+
+class ServiceSchema:
+    """What a class offers. The constructor raises TypeError if the class cannot be replicated."""
+
+    def __init__(self, cls: type) -> None:
+        self.services: dict[str, Descriptor] = {}
+        self.methods: dict[str, UserMethod] = {}
+        """The unary methods that the class implements, by path."""
+        self.stream_paths: list[str] = []
+        for base in filter(_is_generated_servicer, cls.__mro__):
+            service = _service_of(base)
+            self.services[service.full_name] = service
+            for method in service.methods:
+                if method.client_streaming or method.server_streaming:
+                    self.stream_paths.append(_path_of(method))
+                elif getattr(cls, method.name) is not getattr(base, method.name):
+                    self.methods[_path_of(method)] = UserMethod(method)
+        if not self.methods:
+            raise TypeError("derive the class from a generated servicer too, and implement a unary method")
+        names = [method.name for method in self.methods.values()]
+        for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
+            if inspect.iscoroutinefunction(getattr(cls, name)):
+                raise TypeError(f"{name} must not be `async def`, because calls run one at a time")
+        files = _imports_first(service.file for service in self.services.values())
+        self.files = [self._with_served_methods(file) for file in dict.fromkeys(files)]
+        """The protos with their imports, as in ``ServiceTerms.files``."""
+
+    def _with_served_methods(self, file: Descriptor) -> bytes:
+        proto = FileDescriptorProto.FromString(file.serialized_pb)
+        for service in proto.service:
+            for method in reversed(file.services_by_name[service.name].methods):
+                if _path_of(method) not in self.methods:
+                    del service.method[method.index]
+        return proto.SerializeToString()
+
+    def maps_in_commands(self) -> set[str]:
+        """Returns the full names of the map fields that the request of a command can contain, at any depth."""
+        messages = {each.request_type.DESCRIPTOR for each in self.methods.values() if not each.is_query}
+        while inner := inner_messages(messages) - messages:
+            messages |= inner
+        return {field.full_name for message in messages for field in message.fields if is_map(field)}
+
+
+schema_of = cache(ServiceSchema)
+
+
+def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
+    return {field.message_type for message in messages for field in message.fields if field.message_type}
+
+
+def is_map(field: Descriptor) -> bool:
+    return field.message_type is not None and field.message_type.GetOptions().map_entry
+
+
+def _is_generated_servicer(cls: type) -> bool:
+    return getattr(_registration_of(cls), "__module__", None) == cls.__module__
+
+
+def _registration_of(cls: type) -> Any:
+    return getattr(sys.modules.get(cls.__module__), f"add_{cls.__name__}_to_server", None)
+
+
+def _service_of(servicer: type) -> Descriptor:
+    """Returns the service of a generated class. Only the function that registers the class knows its full name."""
+    handlers: list[Any] = []
+    server = SimpleNamespace(
+        add_generic_rpc_handlers=handlers.extend, add_registered_method_handlers=lambda *_: None
+    )
+    _registration_of(servicer)(servicer, server)
+    with suppress(ImportError):  # x_pb2_grpc does not import x_pb2 if all messages are in other files
+        import_module(servicer.__module__.removesuffix("_grpc"))
+    return descriptor_pool.Default().FindServiceByName(handlers[0].service_name())
+
+
+def _path_of(method: Descriptor) -> str:
+    return f"/{method.containing_service.full_name}/{method.name}"
+
+
+def _imports_first(files: Iterable[Descriptor]) -> Iterator[Descriptor]:
+    for file in files:
+        yield from _imports_first(file.dependencies)
+        yield file

@@ -1,0 +1,36 @@
+"""Shows calls and results in protobuf's text format, on one line and escaped, for ``replay`` and ``simulate``."""
+
+from google.protobuf.message import Message
+from google.protobuf.text_format import MessageToString
+
+from paxos_rsm.services.servicer.calls import NO_ANSWER, decode_call, response_of
+from paxos_rsm.services.servicer.schema import find_method
+from paxos_rsm.util.protobuf import DECODE_ERRORS
+from paxos_rsm.wire.codes import StatusError
+
+
+def call_text(command: bytes) -> str:
+    """Returns ``bank.Bank/Deposit {name: "ann"}``, or a bytes literal if this is no valid call of an imported proto."""
+    call = decode_call(command)
+    try:
+        method = find_method(call.path)
+        text = f"{method.path[1:]} {_message_text(method.request_type, call.request)}"
+    except (KeyError, *DECODE_ERRORS):
+        return repr(command)
+    metadata = {each.key: each.value.decode(errors="backslashreplace") for each in call.metadata}
+    return f"{text} {metadata!r}" if metadata else text
+
+
+def result_text(command: bytes, result: bytes) -> str:
+    """Like :func:`call_text`, for the response or the status of that call."""
+    try:
+        response_type = find_method(decode_call(command).path).response_type
+        return "no answer yet" if result == NO_ANSWER else _message_text(response_type, response_of(result))
+    except StatusError as error:
+        return f"{error.code.name} {error.details!r}"
+    except (KeyError, *DECODE_ERRORS):
+        return repr(result)
+
+
+def _message_text(message_type: type[Message], data: bytes) -> str:
+    return f"{{{MessageToString(message_type.FromString(data), as_one_line=True, as_utf8=False)}}}"

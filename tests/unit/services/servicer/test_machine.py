@@ -1,0 +1,188 @@
+"""A ServiceMachine without a server. The exact texts and bytes in these tests are its permanent format."""
+
+from hashlib import blake2b
+from zlib import crc32
+
+import pytest
+from grpc import StatusCode
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.grpcio import ServiceMachine, servicer_pb2
+from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Timeout
+from paxos_rsm.services.servicer.calls import encode_call
+from paxos_rsm.util.varint import length_delimited
+from tests.support.till import (
+    ADD,
+    AT,
+    GET,
+    Till,
+    add,
+    call_of,
+    notice_of,
+    noticed,
+    outcome,
+    raising,
+    restored,
+)
+
+RAISED = "UNKNOWN: the method raised an exception; see the server log"
+REUSED = "INVALID_ARGUMENT: not executed: another request has used this idempotency key"
+FULL = "RESOURCE_EXHAUSTED: not executed: recent idempotency keys fill idempotency_bytes"
+RECEIPT_BYTES = 32 + 5 + 200
+
+
+class SmallTill(Till):
+    idempotency_ms = 1000
+    idempotency_bytes = 8 * RECEIPT_BYTES
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (b"\xff", "UNIMPLEMENTED: not all members have a method ''"),
+        (call_of("/é"), r"UNIMPLEMENTED: not all members have a method '/\xe9'"),
+        (call_of("/till.Till/Follow"), "UNIMPLEMENTED: not all members have a method '/till.Till/Follow'"),
+        (
+            call_of("/till.Till/Unwritten"),
+            "UNIMPLEMENTED: not all members have a method '/till.Till/Unwritten'",
+        ),
+        (encode_call(ADD, b"\x08\x01\x12\x01\xff"), "INVALID_ARGUMENT: the request of Add does not parse"),
+    ],
+)
+def test_an_invalid_call_is_not_executed(command, expected):
+    till = noticed(Till())
+    assert (outcome(till.apply(command, AT)), till.cents) == (expected, 0)
+
+
+@pytest.mark.parametrize(
+    ("then", "expected"),
+    [
+        (lambda context: context.abort(StatusCode.NOT_FOUND, "gone"), "NOT_FOUND: gone"),
+        (lambda context: context.abort(StatusCode.OK, "fine"), "UNKNOWN: fine"),
+        (lambda context: context.abort(StatusCode.ABORTED, "\ud800" * 601), "ABORTED: " + "?" * 600),
+        (lambda context: (context.set_code(StatusCode.DATA_LOSS), context.set_details("d")), "DATA_LOSS: d"),
+        (raising(KeyError("secret")), RAISED),
+        (
+            lambda context: context.retry_on_change(),
+            "UNKNOWN: only a method with `option idempotency_level = NO_SIDE_EFFECTS` can wait",
+        ),
+        (
+            lambda context: context.peer(),
+            "UNKNOWN: a replicated service does not support context.peer. "
+            "The context has abort, set_code, set_details, invocation_metadata and retry_on_change",
+        ),
+    ],
+    ids=["abort", "abort with OK", "long details", "set_code", "exception", "waiting", "unsupported"],
+)
+def test_a_failed_call_undoes_nothing_and_its_retry_fails_alike(then, expected):
+    till = noticed(Till(then))
+    assert [add(till, key="k"), add(till, key="k"), till.cents] == [expected, expected, 1]
+
+
+def test_a_wrong_response_is_logged_with_the_safe_ways_to_fix_it(caplog):
+    till = noticed(Till())
+    till.Add = lambda request, context: None
+    assert add(till) == RAISED
+    assert "Add must return Entry" in caplog.text
+    assert "cluster_version" in caplog.text
+
+
+@pytest.mark.parametrize("error", [MemoryError, FileNotFoundError, RecursionError, ImportError])
+def test_an_error_that_may_be_local_escapes(error):
+    with pytest.raises(error):
+        add(noticed(Till(raising(error))))
+
+
+def test_an_abort_is_never_fatal():
+    strict = type("Strict", (Till,), {"fatal_errors": (Exception,)})
+    assert add(noticed(strict(lambda context: context.abort(StatusCode.ABORTED, "no")))) == "ABORTED: no"
+    with pytest.raises(KeyError):
+        add(noticed(strict(raising(KeyError))))
+
+
+def test_a_query_cannot_run_a_command_and_leaves_no_receipt():
+    till = noticed(Till())
+    digest = till.digest()
+    assert "Add is a command" in outcome(till.query(call_of(ADD, cents=1)))
+    assert outcome(till.query(call_of(GET, key="k"))) == 0
+    assert till.digest() == digest
+
+
+def test_only_queries_run_before_the_first_terms():
+    source = Till()
+    source.time_out([Timeout(CLOCK, 5)], AT)
+    till = restored(noticed(Till()), source)
+    assert add(till) == "UNAVAILABLE: not executed: the service is starting"
+    assert outcome(till.query(call_of(GET))) == 0
+    assert (add(noticed(till)), till.time_ms) == (1, 5)
+
+
+def test_the_log_and_the_snapshot_of_a_raw_machine_are_refused():
+    with pytest.raises(MachineFailed, match="raw state machine"):
+        Till().apply(b"5", AT)
+    with pytest.raises(MachineFailed, match="raw state machine"):
+        Till().restore([b"5"])
+
+
+def test_a_later_format_is_refused():
+    with pytest.raises(MachineFailed, match="format 2"):
+        Till().time_out([NewForm(VERSION, 1, servicer_pb2.ServiceTerms(format=2).SerializeToString())], AT)
+
+
+def test_a_key_belongs_to_one_request_of_one_method_and_survives_a_snapshot():
+    source = noticed(Till())
+    assert [add(source, key="a"), add(source), add(source)] == [1, 2, 3]
+    till = restored(Till(), source)
+    assert [add(till, key="a"), add(till, 2, key="a")] == [1, REUSED]
+    assert outcome(till.apply(call_of(GET, key="a", cents=1), AT)) == 3
+
+
+def test_a_retry_may_encode_its_request_differently():
+    till = noticed(Till())
+    for request in (b"\x08\x01\x12\x01a", b"\x12\x01a\x08\x01"):
+        assert outcome(till.apply(encode_call(ADD, request, [("idempotency-key", "k")]), AT)) == 1
+
+
+def test_a_full_table_refuses_new_keys_until_old_ones_expire_and_keeps_its_newest_quarter():
+    till = noticed(SmallTill())
+    assert [add(till, key=key) for key in "123456789x"] == [*range(1, 10), FULL]
+    till = noticed(restored(SmallTill(), till), time_ms=1001)
+    assert [add(till, key="x"), add(till, key="1"), add(till)] == [FULL, 1, 10]
+    noticed(till, time_ms=1002)
+    assert [add(till, key=key) for key in "x987"] == [11, 9, 8, 12]
+
+
+def test_the_bytes_of_a_call_a_result_and_a_snapshot():
+    till, request, result = noticed(Till(), time_ms=7), b"\x08\x05\x78\x01", b"\xaa\x06\x02\x08\x05"
+    call = b"\xaa\x06\x0e/till.Till/Add\xb2\x06\x04" + request + b"\xba\x06\x14\n\x0fidempotency-key\x12\x01k"
+    assert till.apply(call, AT) == result
+    receipt = blake2b(b"/till.Till/Add k", digest_size=16).digest() + (7).to_bytes(8)
+    receipt += crc32(request).to_bytes(4) + crc32(b"\x08\x05").to_bytes(4) + result
+    head = b"\x08\x01\x10\x07" + length_delimited(3, notice_of(Till())[1].form) + length_delimited(4, receipt)
+    assert b"".join(till.snapshot()) == b"paxos_rsm service\n" + len(head).to_bytes(8) + head + b"5"
+
+
+async def coroutine(*_arguments): ...
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("Add", coroutine),
+        ("on_deadline", coroutine),
+        ("metadata_keys", "user"),
+        ("metadata_keys", ["User"]),
+        ("fatal_errors", [OSError]),
+        ("idempotency_ms", 1e6),
+        ("idempotency_bytes", 0),
+        ("code_version", "2"),
+    ],
+)
+def test_the_constructor_names_a_mistake(name, value):
+    with pytest.raises(TypeError, match=f"{name} must"):
+        type("Mistaken", (Till,), {name: value})()
+
+
+def test_the_generated_base_class_is_required():
+    with pytest.raises(TypeError, match="generated servicer"):
+        type("Bare", (ServiceMachine,), {"dump": Till.dump, "load": Till.load})()

@@ -1,0 +1,173 @@
+"""Plain gRPC calls of a replicated service."""
+
+import asyncio
+import gc
+
+import pytest
+
+from paxos_rsm.errors import ConfigError, MachineFailed
+from paxos_rsm.grpcio import admin_pb2_grpc
+from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.server_call import ServerCall
+from tests.stage import settle, simulated, staged, staged_cluster, until
+from tests.support.protos import compiled
+from tests.support.till import ADD, GET, Entry, Till, raising
+
+pytestmark = simulated
+
+
+def call(stage, path, key="", timeout_s=None, metadata=(), **fields):
+    """Starts a call. Its task returns the cents of the response, or the name of the status."""
+
+    async def run():
+        request, sent = (
+            Entry(**fields).SerializeToString(),
+            [*metadata, *[("idempotency-key", key)] * bool(key)],
+        )
+        try:
+            response = await stage.channel.unary(path, request, metadata=sent, timeout_s=timeout_s)
+        except RpcError as error:
+            return error.code.name
+        return Entry.FromString(response).cents
+
+    return asyncio.create_task(run())
+
+
+@pytest.fixture
+async def stage(simulated_loop):
+    async with staged(Till()) as each:
+        yield each
+
+
+async def test_every_member_serves_and_knows_the_keys_of_the_others():
+    async with staged_cluster(3, Till) as stages:
+        assert [await call(each, ADD, key="k", cents=1) for each in stages] == [1, 1, 1]
+        assert [await call(each, ADD, cents=1) for each in stages] == [2, 3, 4]
+        assert [await call(each, GET) for each in stages] == [4, 4, 4]
+
+
+async def test_refusals(stage):
+    assert await call(stage, "/till.Till/Follow") == "UNIMPLEMENTED"
+    assert await call(stage, "/till.Till/Unwritten") == "UNIMPLEMENTED"
+    assert await call(stage, ADD, cents=1, note="x" * 100_000) == "INVALID_ARGUMENT"
+    assert await call(stage, GET) == 0
+
+
+async def test_methods_see_only_the_listed_metadata():
+    seen, listed = [], (("user", "ann"), ("id-bin", b"\xff"))
+    till = Till(lambda context: seen.append(context.invocation_metadata()))
+    till.metadata_keys = ["user", "id-bin"]
+    async with staged(till) as stage:
+        for path in (ADD, GET):
+            await call(stage, path, key="k", metadata=[*listed, ("authorization", "secret")])
+    assert seen == [(*listed, ("idempotency-key", "k"))] * 2
+
+
+async def test_only_a_call_that_is_safe_to_retry_becomes_unavailable(stage):
+    stage.hold()
+    patient = call(stage, ADD, timeout_s=60, cents=1)
+    calls = call(stage, ADD, key="k", timeout_s=60, cents=1), call(stage, ADD, cents=1), call(stage, GET)
+    assert await asyncio.gather(*calls) == ["UNAVAILABLE", "UNKNOWN", "UNAVAILABLE"]
+    stage.release()
+    assert [await patient, await call(stage, ADD, key="k", cents=1), await call(stage, GET)] == [1, 2, 3]
+
+
+async def test_calls_outlast_an_election_and_an_unsent_command_ends_with_its_call(stage):
+    await stage.set_leader(False)
+    calls = call(stage, ADD, cents=1), call(stage, GET, cents=1)
+    assert await call(stage, ADD, timeout_s=3, cents=10) == "DEADLINE_EXCEEDED"
+    await settle()
+    await stage.set_leader(True)
+    assert await asyncio.gather(*calls) == [1, 1]
+
+
+async def test_a_query_waits_until_its_deadline_and_is_not_slow(stage, caplog):
+    waiting = call(stage, GET, cents=2)
+    await call(stage, ADD, cents=1)
+    assert await call(stage, GET, timeout_s=25, cents=2) == "DEADLINE_EXCEEDED"
+    await call(stage, ADD, cents=1)
+    assert await waiting == 2
+    assert "slow request" not in caplog.text
+    assert stage.server._services.grpc.calls.methods[GET].seconds.counts[0] == 2
+    stage.hold()
+    await call(stage, GET)
+    assert "slow request" in caplog.text
+
+
+async def test_a_wait_ends_at_a_member_that_is_cut_off(stage):
+    waiting = call(stage, GET, timeout_s=16, cents=1)
+    await settle()
+    await stage.set_leader(False)
+    assert await waiting == "UNAVAILABLE"
+
+
+async def test_a_wait_ends_when_the_server_stops(stage):
+    waiting = call(stage, GET, timeout_s=1, cents=1)
+    await settle()
+    await stage.server.stop()
+    assert await waiting == "UNAVAILABLE"
+
+
+async def test_a_query_can_read_the_current_time(stage):
+    before_ms = stage.machine.time_ms
+    stage.machine.has_read_time = lambda: True
+    await asyncio.sleep(2)
+    assert await call(stage, GET) == 0
+    assert stage.machine.time_ms >= before_ms + 2000
+
+
+async def test_a_fatal_error_stops_the_member_only_in_a_command():
+    outcomes = []
+    with pytest.raises(MachineFailed, match="OSError"):
+        async with staged(Till(raising(OSError))) as stage:
+            outcomes += [await call(stage, GET), await call(stage, GET), await call(stage, ADD, key="k")]
+    assert outcomes == ["UNKNOWN", "UNKNOWN", "UNAVAILABLE"]
+
+
+async def test_waiting_commands_have_limited_memory():
+    async with staged(Till(), pending_bytes_max=1 << 20) as stage:
+        stage.hold()
+        calls = [call(stage, ADD, cents=1, note="x" * 60_000) for _ in range(20)]
+        await until(lambda: sum(each.done() for each in calls) == 2)
+        stage.release()
+        assert set(await asyncio.gather(*calls)) == {*range(1, 19), "RESOURCE_EXHAUSTED"}
+        assert await call(stage, ADD, cents=1) == 19
+
+
+@pytest.mark.parametrize("path", [ADD, GET])
+async def test_calls_with_large_responses_wait_for_memory_before_they_run(path, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.server.listening.ANSWERS_BYTES_MIN", 0)
+    runs = []
+    async with staged(Till(runs.append), results_bytes_max=64 * 1024) as stage:  # enough for two responses
+        await call(stage, path, reply_bytes=200_000)
+        calls = [call(stage, path, reply_bytes=200_000) for _ in range(10)]
+        await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+        assert len(runs) < 8
+        assert await asyncio.gather(*calls) == [0] * 10
+        assert len(runs) == 11
+
+
+@pytest.mark.slow
+async def test_ended_calls_are_freed_without_the_garbage_collector(stage):
+    gc.collect()
+    gc.disable()
+    try:
+        await asyncio.gather(call(stage, ADD), call(stage, GET), call(stage, GET, timeout_s=11, cents=1))
+        await asyncio.sleep(10)
+        assert not [each for each in gc.get_objects() if type(each) is ServerCall and each.path in (ADD, GET)]
+    finally:
+        gc.enable()
+
+
+async def test_a_built_in_service_cannot_be_replaced():
+    with pytest.raises(ConfigError, match=r"paxos_rsm\.v1\.Admin"):
+        async with staged(type("Both", (Till, admin_pb2_grpc.AdminServicer), {})()):
+            pass
+
+
+async def test_a_slow_call_of_a_service_named_like_the_store_is_reported(caplog):
+    proto = 'syntax = "proto3"; package own; service KV { rpc Set(M) returns (M); } message M {}'
+    async with staged(type("Own", (Till, compiled("own", proto).KVServicer), {"Set": Till.Add})()) as stage:
+        stage.hold()
+        await call(stage, "/own.KV/Set", cents=1)
+    assert "slow request" in caplog.text

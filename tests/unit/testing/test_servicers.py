@@ -1,0 +1,96 @@
+"""``simulate`` finds the typical bugs of a service, and shows its requests as text."""
+
+from uuid import uuid4
+
+import grpc
+import pytest
+
+from paxos_rsm.services.servicer.calls import encode_call
+from paxos_rsm.services.servicer.text import call_text, result_text
+from paxos_rsm.testing import SimulationFailed, simulate
+from tests.support.protos import compiled
+from tests.support.till import ADD, AT, Entry, Till, call_of, noticed
+
+SHORT = {"seeds": 1, "events": 200}
+LABELS = """
+syntax = "proto3";
+package labels;
+service Labels { rpc First(Order) returns (Order); }
+message Order { map<string, int32> labels = 1; }
+"""
+
+
+class Raising(Till):
+    def Add(self, request, context):
+        return Entry(cents=100 // abs(request.cents - 3))
+
+
+class AbortingLate(Till):
+    def Add(self, request, context):
+        self.cents += 1
+        context.abort(grpc.StatusCode.ABORTED, "too late")
+
+
+class Drawing(Till):
+    def Add(self, request, context):
+        return Entry(note=uuid4().hex)
+
+
+class ChangingQuery(Till):
+    def Get(self, request, context):
+        self.cents += 1
+        return Entry()
+
+
+class Forgetful(Till):
+    def dump(self):
+        return b"0"
+
+
+class Unsorted(Till, compiled("labels", LABELS).LabelsServicer):
+    unordered_maps = ("labels.Order.labels",)
+
+    def First(self, request, context):
+        return type(request)(labels=dict.fromkeys(list(request.labels)[:1], 1))
+
+
+class Correct(Till):
+    code_version = 2
+
+    def Add(self, request, context):
+        if not request.note:
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "no note")
+        return super().Add(request, context)
+
+
+def test_a_correct_service_passes():
+    assert simulate(Correct, **SHORT, hash_seeds=[1]).counts["commands"] > 0
+
+
+@pytest.mark.parametrize(
+    ("service", "shown"),
+    [
+        (Raising, r"ZeroDivisionError.*till.Till/Add \{cents: 3.*context.abort"),
+        (AbortingLate, "Add changed the state, and then aborted"),
+        (Drawing, r'not deterministic.*was answered \{note: "'),
+        (ChangingQuery, r"query changed the state.*till.Till/Get \{"),
+        (Forgetful, "a restored machine is another"),
+    ],
+)
+def test_a_bug_is_found(service, shown):
+    with pytest.raises(SimulationFailed, match=f"(?s){shown}"):
+        simulate(service, **SHORT, hash_seeds=())
+
+
+def test_an_unsorted_map_is_found():
+    with pytest.raises(SimulationFailed, match="sort protobuf's maps"):
+        simulate(Unsorted, **SHORT)
+
+
+def test_text_is_escaped_and_anything_else_stays_a_literal():
+    command = call_of(ADD, key="\n", cents=2, note="\x1b\n")
+    assert call_text(command) == r"""till.Till/Add {cents: 2 note: "\033\n"} {'idempotency-key': '\n'}"""
+    assert result_text(command, noticed(Till()).apply(command, AT)) == "{cents: 2}"
+    assert result_text(command, noticed(AbortingLate()).apply(command, AT)) == "ABORTED 'too late'"
+    for other in (b"", b"5", call_of("/till.Till/Gone"), call_of("/\0"), encode_call(ADD, b"\xff")):
+        assert call_text(other) == repr(other)
