@@ -15,8 +15,8 @@ PROGRAMS = (
     Mutant(
         name="every-read-is-serializable",
         at="client.transport.session:SessionStream.query",
-        old="wait_ms), serializable",
-        new="wait_ms), True",
+        old="query, serializable",
+        new="query, True",
         rule="rule 8",
         why="the client asks for the state of whichever server it is connected to",
         program="store",
