@@ -1,4 +1,4 @@
-"""The recipes of docs/build/embedding.md. test_reader.py runs the page's first program."""
+"""The programs of docs/build/embedding.md."""
 
 import re
 import signal
@@ -135,6 +135,12 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
             return "n4" in [each.name for each in client.members() if not each.learner]
 
         eventually(has_joined, "fourth voter")
+
+
+def test_the_first_program_needs_no_other_page(reader):
+    [program] = blocks("docs/build/embedding.md", end="## An outbox")
+    (reader.folder / "embedded.py").write_text(reader.here(program.text))
+    assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
 
 
 def test_a_program_without_asyncio(reader):

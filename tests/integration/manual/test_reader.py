@@ -83,9 +83,11 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     reader.read(page, begin="## Backups")
     for member in members.values():
         stop(member)
-    [program] = blocks("docs/build/embedding.md", end="## An outbox")
-    (reader.folder / "embedded.py").write_text(reader.here(program.text))
-    assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
+    urls = "--listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380"
+    reader.start(reader.here(f"exec paxos-rsm server --machine shop:Shop --data-dir restored {urls}"))
+    with Client(f"127.0.0.1:{reader.port}", timeout_s=60) as client:
+        client.submit(b"insert into offers values ('screw', null)")
+        assert client.query(b"select item from offers order by item") == b'{"rows": [["nut"], ["screw"]]}'
 
 
 def test_a_state_machine_with_a_running_digest():
