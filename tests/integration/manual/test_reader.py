@@ -10,7 +10,7 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder, simulate
-from tests.integration.manual.reader import OUTPUT, Reader
+from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
