@@ -71,7 +71,12 @@ def replay(
             bases = _report_reach(log, until, skip)
             replayed = LogReplay(log, instance, skip, partial(print, flush=True))
             replayed.begin(bases[-1] if save else bases[0])
-        replayed.run_through(until)
+        try:
+            replayed.run_through(until)
+        except BrokenPipeError:  # as after `| head`, which otherwise ends a command silently
+            if save:
+                warn("the output was closed early, so no backup was saved. Redirect it to a file")
+            raise
         if missed := min(replayed.to_skip, default=None):
             raise BadInput(
                 f"no command ran at {missed.slot}.{missed.index}; give --skip a position of the output"
@@ -86,7 +91,7 @@ def replay(
                 shutil.copyfileobj(temporary, output)
             click.echo(f"Backup of slot {until} saved at {save}", err=True)
             if until >= log.decided_slot:
-                warn("this member may lack acknowledged commands. Compare its reach with that of the others")
+                warn("this member may lack acknowledged commands. Compare the members' last decided slots")
 
 
 @contextmanager

@@ -4,7 +4,9 @@ import asyncio
 import shutil
 from contextlib import closing
 from dataclasses import replace
+from errno import EPIPE
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -188,6 +190,15 @@ def test_an_exception_shows_its_command_and_its_frame(command, monkeypatch):
     assert last.tb_frame.f_code is Text.apply.__code__
     replay("--skip 6.0 --save b.db")
     assert saved()[1] == b"abcd\ne"
+
+
+def test_a_closed_pipe_is_reported_only_if_it_prevents_a_backup(monkeypatch):
+    write()
+    monkeypatch.setattr(
+        "paxos_rsm.cli.admin.replay.print", Mock(side_effect=OSError(EPIPE, "")), raising=False
+    )
+    assert "no backup was saved" in replay("--save b.db", 1).stderr
+    assert "Error" not in replay(code=1).stderr
 
 
 def test_changed_code_only_warns(monkeypatch):
