@@ -47,6 +47,12 @@ def test_followers_that_hang_refuse_or_have_lost_files_are_passed_over(start, tm
     third.tap.says("Snapshot", NO_LEADER)
     assert shown(*save(stages, tmp_path))["endpoint"] == leader.endpoint
 
+    # An intact member that awaits an election still comes first, because it never sends an old state.
+    electing = asyncio.run(leader.call("paxos_rsm.v1.Admin/Status"))
+    electing.ClearField("leader")
+    leader.tap.says("Status", electing)
+    assert shown(*save([second, leader], tmp_path))["endpoint"] == leader.endpoint
+
 
 @pytest.mark.slow
 def test_a_silent_server_gets_a_minute_and_then_no_other_is_asked(start, tmp_path, monkeypatch):
