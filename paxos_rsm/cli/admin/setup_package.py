@@ -1,8 +1,8 @@
-"""Reads the replicated objects that the wheel of ``paxos-rsm setup --package`` declares. It imports nothing of it."""
+"""Reads the modules and replicated objects in the wheel of ``paxos-rsm setup --package``. It imports nothing of it."""
 
 from importlib.metadata import PathDistribution
 from pathlib import Path
-from zipfile import BadZipFile
+from zipfile import BadZipFile, ZipFile
 from zipfile import Path as ZipPath
 
 from paxos_rsm.cli.failures import Failure
@@ -11,6 +11,12 @@ from paxos_rsm.settings.checks import check_objects
 
 GROUP = "paxos_rsm.objects"
 """The group of entry points."""
+
+
+def has_module_of(wheel: Path, machine: str) -> bool:
+    path = machine.partition(":")[0].replace(".", "/")
+    with ZipFile(wheel) as archive:
+        return any(name.startswith((f"{path}.", f"{path}/__init__.")) for name in archive.namelist())
 
 
 def objects_in(wheel: Path, *, required: bool = True) -> list[str]:

@@ -154,10 +154,11 @@ def test_mistakes_write_nothing():
     assert not list(Path().iterdir())
 
 
-def wheel(version, declared):
+def wheel(version, declared, module="shop.py"):
     """Writes a wheel that declares these replicated objects as entry points. Returns its file name."""
     name = f"shop-{version}-py3-none-any.whl"
     with ZipFile(name, "w") as made:
+        made.writestr(module, "")
         made.writestr(f"shop-{version}.dist-info/entry_points.txt", f"[paxos_rsm.objects]\n{declared}")
     return name
 
@@ -207,6 +208,12 @@ def test_a_state_machine_is_remembered_and_prometheus_gets_no_certificate():
     assert [word for word in ("https", "tls_config", "targets.json") if word in scraping] == ["targets.json"]
     assert not list(Path("paxos").rglob("prometheus.key"))
     assert "declares objects" in refused("setup", "--package", wheel(3, "a = shop:A"), code=1)
+
+
+@pytest.mark.parametrize("module", ["shop/till.py", "shop/till/__init__.py", "shop/till.abi3.so"])
+def test_a_state_machine_outside_the_package_gets_a_warning(module):
+    assert "Warning" not in set_up(f"127.0.0.1 --machine shop.till:Till --package {wheel(1, '', module)}")
+    assert "lacks the module" in set_up("--machine shop.til:Till")
 
 
 def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
