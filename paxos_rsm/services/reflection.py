@@ -6,7 +6,7 @@ process.
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import cached_property
 
 from google.protobuf import descriptor_pb2, text_format
@@ -18,6 +18,7 @@ from paxos_rsm._proto import reflection_pb2 as pb
 from paxos_rsm.rpc.handlers import by_path
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.services.rpc import Methods, parse
+from paxos_rsm.util.protobuf import imports_first
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -78,8 +79,8 @@ class ReflectionService:
                 file = find(pool, name)
             except KeyError:
                 continue
-            files = {member.name: member.serialized_pb for member in _with_imports(file)}
-            response.file_descriptor_response.file_descriptor_proto.extend(files.values())
+            files = [each.serialized_pb for each in reversed(imports_first([file]))]
+            response.file_descriptor_response.file_descriptor_proto.extend(files)
             return
         _refuse(response, f"there is no {name[:200]} here")
 
@@ -89,12 +90,6 @@ def _file_with(pool: DescriptorPool, symbol: str) -> FileDescriptor:
         return pool.FindFileContainingSymbol(symbol)
     except KeyError:  # the pool does not find methods
         return pool.FindMethodByName(symbol).containing_service.file
-
-
-def _with_imports(file: FileDescriptor) -> Iterator[FileDescriptor]:
-    yield file
-    for each in file.dependencies:
-        yield from _with_imports(each)
 
 
 def _refuse(response: pb.ServerReflectionResponse, message: str) -> None:

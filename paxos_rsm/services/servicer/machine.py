@@ -7,6 +7,7 @@ import logging
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
+from inspect import iscoroutinefunction
 from io import BytesIO
 from typing import Any, Self
 
@@ -205,6 +206,9 @@ def _check_class(cls: type[ServiceMachine]) -> None:
     for name in names:
         if hasattr(ServiceMachine, name) or names.count(name) > 1:
             raise TypeError(f"two base classes have a method {name}. Rename it in the proto")
+    for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
+        if iscoroutinefunction(getattr(cls, name)):
+            raise TypeError(f"{name} must not be `async def`, because calls run one at a time")
     if not (maps := schema_of(cls).maps_in_commands()) <= set(cls.unordered_maps):
         raise TypeError(
             "a protobuf map iterates in a different order on each member. Use sorted() wherever you iterate or copy "
@@ -217,3 +221,5 @@ def _check_class(cls: type[ServiceMachine]) -> None:
     for name in ("code_version", "idempotency_ms", "idempotency_bytes"):
         if not isinstance(value := getattr(cls, name), int) or value < 1:
             raise TypeError(f"{name} must be a positive integer")
+    if cls.idempotency_bytes > 1 << 30:  # a snapshot has them in one message, which protobuf limits to 2 GiB
+        raise TypeError("idempotency_bytes must be at most 1 GiB")

@@ -4,6 +4,7 @@ The server's own session carries a command through elections. But a lost connect
 client that retries needs an idempotency key. Calls are answered by callbacks, which cost less than a task for each.
 """
 
+import logging
 import math
 from collections import Counter
 from collections.abc import Callable
@@ -19,8 +20,11 @@ from paxos_rsm.services.rpc import Methods, status_of_error
 from paxos_rsm.services.servicer import calls
 from paxos_rsm.services.servicer.machine import ServiceMachine
 from paxos_rsm.services.servicer.schema import schema_of
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+log = logging.getLogger(__name__)
 
 BUSY = "not executed: too many commands wait at this server; retry later, or use another one"
 
@@ -32,14 +36,17 @@ class ServicePort:
     previous response took, which makes the rest of a burst wait before it is executed.
     """
 
-    def __init__(self, queries: Queries, client: EmbeddedClient, pending_bytes_max: int) -> None:
+    def __init__(self, queries: Queries, client: EmbeddedClient, tuning: Tuning) -> None:
         machine = cast(ServiceMachine, queries.machine)
+        # A member that was cut off resends abandoned attempts until its session expires.
+        if machine.idempotency_ms < tuning.session_timeout_ms:
+            log.warning("idempotency_ms is below --session-timeout-ms, so a keyed call can run twice")
         self.queries = queries
         self.client = client
         self.schema = schema_of(type(machine))
         self.unconfirmed = Deadlines(TIMEOUT_S)
         """The queries that wait for a read index."""
-        self.free_bytes = pending_bytes_max
+        self.free_bytes = tuning.pending_bytes_max
         """Capacity for further commands. The budget itself counts only large requests."""
         self._keys = {calls.IDEMPOTENCY_KEY, *machine.metadata_keys}
         self._response_bytes: Counter[str] = Counter()

@@ -1,8 +1,7 @@
-"""Finds the methods of a servicer in its generated code, and refuses a class that cannot be replicated."""
+"""Finds the methods of a servicer in its generated code."""
 
-import inspect
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -12,6 +11,8 @@ from typing import Any, TypeAlias
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, MethodOptions
 from google.protobuf.message_factory import GetMessageClass
+
+from paxos_rsm.util.protobuf import imports_first
 
 Descriptor: TypeAlias = Any
 """Describes a file, service, method, message or field. Each implementation of protobuf has other classes for them."""
@@ -34,7 +35,7 @@ def find_method(path: str) -> UserMethod:
 
 
 class ServiceSchema:
-    """What a class offers. The constructor raises TypeError if the class cannot be replicated."""
+    """What a class offers. The constructor raises TypeError if that is nothing."""
 
     def __init__(self, cls: type) -> None:
         self.services: dict[str, Descriptor] = {}
@@ -51,12 +52,8 @@ class ServiceSchema:
                     self.methods[_path_of(method)] = UserMethod(method)
         if not self.methods:
             raise TypeError("derive the class from a generated servicer too, and implement a unary method")
-        names = [method.name for method in self.methods.values()]
-        for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
-            if inspect.iscoroutinefunction(getattr(cls, name)):
-                raise TypeError(f"{name} must not be `async def`, because calls run one at a time")
-        files = _imports_first(service.file for service in self.services.values())
-        self.files = [self._with_served_methods(file) for file in dict.fromkeys(files)]
+        files = imports_first(service.file for service in self.services.values())
+        self.files = [self._with_served_methods(file) for file in files]
         """The protos with their imports, as in ``ServiceTerms.files``."""
 
     def _with_served_methods(self, file: Descriptor) -> bytes:
@@ -108,9 +105,3 @@ def _service_of(servicer: type) -> Descriptor:
 
 def _path_of(method: Descriptor) -> str:
     return f"/{method.containing_service.full_name}/{method.name}"
-
-
-def _imports_first(files: Iterable[Descriptor]) -> Iterator[Descriptor]:
-    for file in files:
-        yield from _imports_first(file.dependencies)
-        yield file

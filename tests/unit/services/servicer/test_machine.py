@@ -175,6 +175,7 @@ async def coroutine(*_arguments): ...
         ("fatal_errors", [OSError]),
         ("idempotency_ms", 1e6),
         ("idempotency_bytes", 0),
+        ("idempotency_bytes", 2 << 30),
         ("code_version", "2"),
     ],
 )

@@ -72,6 +72,12 @@ async def test_only_a_call_that_is_safe_to_retry_becomes_unavailable(stage):
     assert [await patient, await call(stage, ADD, key="k", cents=1), await call(stage, GET)] == [1, 2, 3]
 
 
+@pytest.mark.parametrize(("timeout_ms", "warns"), [(60_000, False), (60_001, True)])
+async def test_a_session_that_outlives_the_receipts_gets_a_warning(timeout_ms, warns, caplog):
+    async with staged(Till(), session_timeout_ms=timeout_ms):
+        assert ("can run twice" in caplog.text) == warns
+
+
 async def test_calls_outlast_an_election_and_an_unsent_command_ends_with_its_call(stage):
     await stage.set_leader(False)
     calls = call(stage, ADD, cents=1), call(stage, GET, cents=1)

@@ -6,6 +6,8 @@ from random import Random
 from zlib import crc32
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.json_format import MessageToDict
 
 from paxos_rsm.errors import MachineFailed
@@ -13,6 +15,7 @@ from paxos_rsm.machines.version_floor import VersionFloor
 from paxos_rsm.services.servicer.calls import decode_call, encode_call, response_of
 from paxos_rsm.services.source_hash import source_hash
 from paxos_rsm.testing.servicers import DrawnRequests
+from paxos_rsm.util.protobuf import imports_first
 from paxos_rsm.util.varint import length_delimited
 from tests.support.forms import short_or_long
 from tests.support.protos import compiled, release
@@ -176,6 +179,14 @@ def test_one_class_may_implement_two_services():
     )
     for path in ("/two.Echo/Call", "/till.Till/Add"):
         assert outcome(both.apply(encode_call(path, b"\x08\x05"), AT)) == 5
+
+
+def test_a_file_with_many_import_paths_is_visited_once():
+    pool, files = DescriptorPool(), []
+    for number in range(40):
+        proto = FileDescriptorProto(name=f"{number}.proto", dependency=[each.name for each in files[::-1]])
+        files.append(pool.AddSerializedFile(proto.SerializeToString()))
+    assert imports_first(files[-1:]) == tuple(files)
 
 
 def grown_releases(rnd):
