@@ -36,6 +36,10 @@ class ServiceChannel:
     """
 
     def __init__(self, client: Any, *, metadata_keys: Collection[str] = ()) -> None:
+        if not hasattr(client, "submit"):
+            raise TypeError(f"ServiceChannel takes a Client, AsyncClient or Server, not {client!r}")
+        if isinstance(metadata_keys, str) or any(key != key.lower() for key in metadata_keys):
+            raise TypeError("metadata_keys must be a list of lowercase names")
         self._client = client
         self._keys = {calls.IDEMPOTENCY_KEY, *metadata_keys}
         self._finish = _finish_async if inspect.iscoroutinefunction(client.submit) else _finish

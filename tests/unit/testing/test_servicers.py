@@ -83,7 +83,7 @@ def test_a_bug_is_found(service, shown):
 
 
 def test_an_unsorted_map_is_found():
-    with pytest.raises(SimulationFailed, match="sort protobuf's maps"):
+    with pytest.raises(SimulationFailed, match=r"(?s)answered \{labels .* and \{labels .*sort protobuf's"):
         simulate(Unsorted, **SHORT)
 
 

@@ -68,6 +68,14 @@ async def test_listed_metadata_arrives_and_mistakes_are_refused(till, stage):
         till.Add({"cents": 1})
 
 
+async def test_the_constructor_names_a_mistake(stage):
+    with pytest.raises(TypeError, match="takes a Client"):
+        ServiceChannel("db1:2379")
+    for keys in ("user", ["Idempotency-Key"]):  # the machine would ignore that key, and run a retry again
+        with pytest.raises(TypeError, match="lowercase"):
+            ServiceChannel(stage.server, metadata_keys=keys)
+
+
 async def test_the_store_is_not_a_service():
     async with staged() as store, store.client() as client:
         till = stubs.TillStub(ServiceChannel(client))
