@@ -84,7 +84,8 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert run(command, "get", "greeting", "--endpoints", endpoint, cwd=tmp_path) == "greeting\nhello\n"
         assert cluster.terminate() == {"n1": 0}
 
-    # Without extras, it runs the README's examples.
+    # Without extras, it runs the README's examples. They install grpcio-tools.
+    link_into(packages, {"grpcio-tools"})
     (tmp_path / "reader").mkdir()
     with PortHolder() as holder, closing(Reader(tmp_path / "reader", holder.take_row(6)[0])) as reader:
         reader.environment["PATH"] = f"{python.parent}:{reader.environment['PATH']}"
@@ -93,7 +94,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         reader.read("README.md")
         assert reader.printed.startswith("OK\ngreeting\nhello\nslot  ballot  entry\n")
         assert "put greeting (5 bytes)" in reader.printed
-        assert reader.printed.endswith("\nblue\nlocked\ndone\nticket 1 for alice\n")
+        assert reader.printed.endswith("\nblue\nlocked\ndone\nn: 1\n\nticket 1 for alice\n")
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
