@@ -51,7 +51,10 @@ class Unsorted(Till, compiled("labels", LABELS).LabelsServicer):
     unordered_maps = ("labels.Order.labels",)
 
     def First(self, request, context):
-        return type(request)(labels=dict.fromkeys(list(request.labels)[:1], 1))
+        request.labels.update(
+            dict.fromkeys(map(str, range(30)), 0)
+        )  # few keys could have one order by chance
+        return type(request)(labels={key: place for place, key in enumerate(request.labels)})
 
 
 class Correct(Till):
