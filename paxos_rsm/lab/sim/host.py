@@ -45,7 +45,7 @@ class Host:
         """Whether the server has found out that its state is wrong. Then it must not answer reads."""
         self.armed: int | None = None
         self.restarts_once = False
-        """Set when the faults end, if the disk has had a failure that the process may not have noticed yet."""
+        """Set when the faults end, if the disk or the power has failed and the process may not have noticed yet."""
         self.exposure: Exposure | None = None
         """Set from a deletion of files until the server has rewritten them."""
         self.has_retired = False

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine import disk
 from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
-from paxos_rsm.lab.engine.memory import CrashMode
+from paxos_rsm.lab.engine.memory import CrashMode, PowerLost
 from tests.unit.lab.sim.helpers import (
     answered,
     broken,
@@ -124,6 +124,16 @@ class TestDisks:
             simulation.nemesis.heal()
             play(simulation, 2)
             assert server.up, steps
+
+    def test_a_server_runs_again_if_a_task_reports_a_power_loss_after_the_faults_have_ended(self):
+        simulation, server = busy_follower()
+        server.arm(0)
+        with pytest.raises(PowerLost) as lost:
+            server.count_effect()
+        simulation.nemesis.heal()
+        server.call(server.loop.on_failed, lost.value)
+        play(simulation, 2)
+        assert server.up
 
     def test_a_server_stays_down_after_a_disk_error_that_no_fault_explains(self):
         simulation, server = busy_follower()
