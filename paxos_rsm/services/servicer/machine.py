@@ -17,6 +17,7 @@ from paxos_rsm._proto.servicer_pb2 import ServiceCall, ServiceSnapshot, ServiceT
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import VERSION, NewForm, Position, SimpleTimedMachine, Timeout
 from paxos_rsm.machines.slices import cut
+from paxos_rsm.machines.version_floor import NO_FORMS
 from paxos_rsm.services.servicer.calls import NO_ANSWER, decode_call, failure, success
 from paxos_rsm.services.servicer.context import ContextMisused, MethodEnded, ServiceContext
 from paxos_rsm.services.servicer.receipts import Receipts
@@ -134,7 +135,7 @@ class ServiceMachine(SimpleTimedMachine):
     @property
     def forms(self) -> Mapping[int, int]:
         """Empty, because ``code_version`` decides which code may run."""
-        return {}
+        return NO_FORMS
 
     def announcements(self, versions: Mapping[int, int], others: object) -> Sequence[Timeout]:
         """Returns the terms of this code if the log has none, or if all members have just reached its version.

@@ -11,6 +11,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.json_format import MessageToDict
 
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.machines.version_floor import VersionFloor
 from paxos_rsm.services.servicer.calls import decode_call, encode_call, response_of
 from paxos_rsm.services.source_hash import source_hash
@@ -19,6 +20,7 @@ from paxos_rsm.util.protobuf import imports_first
 from paxos_rsm.util.varint import length_delimited
 from tests.support.forms import short_or_long
 from tests.support.protos import compiled, release
+from tests.support.tallies import SecondTally
 from tests.support.till import AT, Till, notice_of, noticed, outcome, restored
 
 FIELDS = "int32 a = 1; int32 b = 2; string s = 3; optional bool o = 4; Colour c = 5; M inner = 6;"
@@ -153,6 +155,19 @@ def test_old_code_is_refused_by_a_snapshot_and_by_every_notice():
         restored(echo(), new)
     with pytest.raises(MachineFailed, match="needs version 2"):
         VersionFloor(echo()).apply(notice_of(new), slot=1)
+
+
+@pytest.mark.parametrize("own_forms", [{}, {VERSION: 7}])
+def test_other_machines_with_announcements_have_no_version_floor(own_forms):
+    class Formed(SecondTally):
+        forms = own_forms
+
+        def announcements(self, versions, others):
+            return [Timeout(VERSION, 3)]
+
+    floor = VersionFloor(Formed())
+    floor.apply(notice_of(Formed()), slot=1)
+    assert floor.version == 1
 
 
 def test_only_maps_in_the_requests_of_commands_must_be_listed():
