@@ -7,6 +7,7 @@
 ``settings.toml``                 a value for each setting of a server
 ``commands.txt``                  commands with their output (``transcript.py``)
 ``store.txt``, ``data.tar.xz``    the content of a store, and data directories and a backup with it (``stores.py``)
+``service.tar.xz``                the log, a snapshot and a backup of a gRPC service (``service.py``), from 0.8.0 on
 ``program.py``                    a program that uses what the release added to the client, as its manual describes
 
 ``python -m tests.compatibility.record COMMIT`` writes everything except the program.

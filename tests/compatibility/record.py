@@ -30,11 +30,13 @@ from tests.compatibility.stores import contents, fill, fill_more
 from tests.compatibility.transcript import COMMANDS, transcript
 from tests.integration.command_line import printed
 from tests.integration.raw import RawSession
+from tests.integration.waiting import status_now
 
-__all__ = ["ADDED", "record", "unpack", "unpack_package"]
+__all__ = ["ADDED", "SERVICE_ARCHIVE", "record", "record_service", "unpack", "unpack_package"]
 
 ROOT = FOLDER.parents[1]
 SMALL = {"log-segment-bytes": 64 << 10}
+SERVICE_ARCHIVE = "service.tar.xz"
 ADDED = (b"5", b"7", b"1")
 """Commands that a session has sent to the counter. The last one is newer than the snapshot."""
 
@@ -73,6 +75,7 @@ def record(commit: str) -> None:
         (folder / "store.txt").write_text("\n".join(store) + "\n")
         with tarfile.open(folder / "data.tar.xz", "w:xz") as tar:
             tar.add(data, ".")
+    record_service(folder)
 
 
 def settings() -> Iterator[str]:
@@ -127,6 +130,27 @@ def record_counter(data: Path) -> None:
         printed(cluster, "snapshot", "take")
         session.submit(*ADDED)  # only the last one is new
         session.results(3)
+
+
+def record_service(folder: Path) -> None:
+    """Writes the archive of a gRPC service, with half of its calls in a snapshot and half in the log, and a backup."""
+    from tests.compatibility.service import MACHINE, sign  # the import compiles a proto
+
+    with tempfile.TemporaryDirectory() as data:
+        with servers(Path(data, "service"), machine=MACHINE) as cluster:
+            (endpoint,) = cluster.endpoints
+            sign(endpoint, "a", "result in snapshot")
+            sign(endpoint, "a", "error in snapshot")
+            sign(endpoint, "b")
+            printed(cluster, "snapshot", "take")
+            sign(endpoint, "c", "result in log")
+            sign(endpoint, "c", "error in log")
+            sign(endpoint, "d")
+            printed(cluster, "snapshot", "save", f"{data}/backup")
+            status = status_now(cluster["n1"])
+            assert 0 < status.snapshot_slot <= status.applied_slot - 3, "three calls must be only in the log"
+        with tarfile.open(folder / SERVICE_ARCHIVE, "w:xz") as tar:
+            tar.add(data, ".")
 
 
 def main() -> None:

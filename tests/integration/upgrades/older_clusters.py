@@ -4,6 +4,7 @@ import itertools
 
 from paxos_rsm.client import Client
 from tests.integration.clients import DEADLINE_S
+from tests.integration.command_line import printed
 from tests.integration.waiting import eventually, status_now
 
 SHORT_LOG = {"snapshot-log-bytes": 256 << 10, "log-segment-bytes": 64 << 10}
@@ -29,5 +30,15 @@ def started(cluster):
     for server in cluster:
         others = [f"{other.name}={other.peer_url}" for other in cluster if other is not server]
         server.flags += ["--initial-cluster", members, "--peer-dial-urls", ",".join(others)]
+    cluster.start()
+    return cluster
+
+
+def restored(cluster, backup):
+    """Starts a cluster of one server from a backup."""
+    server = cluster["n1"]
+    members = server.flags[server.flags.index("--initial-cluster") + 1]
+    arguments = ("--name", "n1", "--data-dir", str(server.data_dir), "--initial-cluster", members)
+    printed(cluster, "snapshot", "restore", str(backup), *arguments)
     cluster.start()
     return cluster

@@ -7,9 +7,8 @@ from tests.compatibility import RELEASES
 from tests.compatibility.record import ADDED, unpack
 from tests.compatibility.stores import LOCK, contents
 from tests.integration.clients import client_at
-from tests.integration.command_line import printed
 from tests.integration.raw import Calls, RawSession
-from tests.integration.upgrades.older_clusters import started
+from tests.integration.upgrades.older_clusters import restored, started
 from tests.integration.waiting import eventually, same_state
 
 
@@ -82,12 +81,7 @@ def check_rights(cluster):
 
 
 def test_a_backup_is_restored(new_cluster, data):
-    cluster = new_cluster(1)
-    server = cluster["n1"]
-    members = server.flags[server.flags.index("--initial-cluster") + 1]
-    arguments = ("--name", "n1", "--data-dir", str(server.data_dir), "--initial-cluster", members)
-    printed(cluster, "snapshot", "restore", str(data / "backup"), *arguments)
-    cluster.start()
+    cluster = restored(new_cluster(1), data / "backup")
     with client_at(*cluster.endpoints) as client:
         check_store(client, data)
 
