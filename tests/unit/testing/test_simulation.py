@@ -1,6 +1,7 @@
 """``simulate``: a correct machine passes, and a wrong one fails with all information that its author needs."""
 
 import itertools
+import os
 import re
 from typing import Any
 
@@ -103,6 +104,28 @@ def test_a_failure_says_what_broke_what_to_do_and_how_to_repeat_it():
         "simulate(SnapshotForgetsEmpty, Names, seeds=[0], events=300, changes={'servers': 3}, hash_seeds=(), "
         'trace="seed0.txt")'
     ) in message
+
+
+@pytest.mark.parametrize(
+    ("check", "answer"),
+    [
+        ("apply raised", lambda: 1 / 0),
+        ("a result is not bytes", lambda: None),
+        ("not deterministic", lambda: os.urandom(8)),
+    ],
+)
+@pytest.mark.parametrize("needed", [[b""], [b"1 x"], [b"1", b"\0"]], ids=["fixed", "damaged", "stateful"])
+def test_the_commands_of_a_failure_include_the_bad_input(check, answer, needed):
+    class Fragile(Counter):
+        def apply(self, command, at):
+            if command == needed[-1] and self.total >= len(needed) - 1:
+                return answer()
+            return super().apply(command, at)
+
+    with pytest.raises(SimulationFailed) as raised:
+        simulate(Fragile, lambda rnd: b"1", **QUICK)
+
+    assert (raised.value.check, raised.value.commands) == (check, needed)
 
 
 def test_the_trace_file_has_every_event_and_the_message_only_an_excerpt(tmp_path):
