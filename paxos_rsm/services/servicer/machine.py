@@ -207,6 +207,9 @@ def _check_class(cls: type[ServiceMachine]) -> None:
     for name in names:
         if hasattr(ServiceMachine, name) or names.count(name) > 1:
             raise TypeError(f"two base classes have a method {name}. Rename it in the proto")
+    for name in ("forms", "announcements", "versions"):
+        if getattr(cls, name) is not getattr(ServiceMachine, name):
+            raise TypeError(f"{name} must be renamed, because ServiceMachine uses that name for upgrades")
     for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
         if iscoroutinefunction(getattr(cls, name)):
             raise TypeError(f"{name} must not be `async def`, because calls run one at a time")

@@ -177,6 +177,9 @@ async def coroutine(*_arguments): ...
         ("idempotency_bytes", 0),
         ("idempotency_bytes", 2 << 30),
         ("code_version", "2"),
+        ("forms", {}),
+        ("announcements", []),
+        ("versions", {}),
     ],
 )
 def test_the_constructor_names_a_mistake(name, value):
