@@ -34,7 +34,9 @@ class DelayedTally(SimpleTimedMachine):
         return b"%d" % self.visible if self.visible >= int(request or 0) else b""
 
     def dump(self):
-        return json.dumps([self.time_ms, self.total, self.visible, self.pending, self.fired]).encode()
+        tally = [self.total, self.visible, self.pending, self.fired]
+        return json.dumps([self.cluster_version, self.time_ms, tally]).encode()
 
     def load(self, state):
-        self.time_ms, self.total, self.visible, self.pending, self.fired = json.loads(state)
+        self.cluster_version, self.time_ms, tally = json.loads(state)
+        self.total, self.visible, self.pending, self.fired = tally
