@@ -229,7 +229,8 @@ def test_a_cluster_moves_from_etcd_and_is_then_upgraded(nodes):
     major, minor, _ = RELEASE.split(".")
     later = f"{major}.{int(minor) + 1}.0"
     first.type(
-        f"kubectl -n kube-system get configmap kubeadm-config -o yaml | sed s/{RELEASE}/{later}/ | kubectl replace -f -"
+        "kubectl -n kube-system get configmap kubeadm-config -o yaml"
+        f" | sed 's/imageTag: {RELEASE}/imageTag: {later}/' | kubectl replace -f -"
     )
     for node in nodes:
         upgrade(node)
