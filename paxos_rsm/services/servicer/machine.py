@@ -38,6 +38,12 @@ HOW_TO_FIX = (
     ", and its changes so far remain. A fix changes results, so a rolling upgrade can lose writes. Gate the fix on "
     "cluster_version, or stop all members first (docs/build/grpc-services.md#change-a-command)"
 )
+RESERVED_NAMES = frozenset(
+    {"apply", "query", "snapshot", "restore"}
+    | {"time_out", "take_timers", "is_armed"}
+    | {"forms", "announcements", "versions"}
+)
+"""The server relies on these. A servicer's helper named ``restore``, for example, would silently discard snapshots."""
 
 
 class ServiceMachine(SimpleTimedMachine):
@@ -79,6 +85,10 @@ class ServiceMachine(SimpleTimedMachine):
         self.__schema, self.__receipts = schema_of(cls), Receipts()
         _check_class(cls)
         return self
+
+    def __setattr__(self, name: str, value: object) -> None:
+        _check_name(type(self), name)
+        super().__setattr__(name, value)
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -201,15 +211,21 @@ class ServiceMachine(SimpleTimedMachine):
         return blake2b(b"".join(self.snapshot()), digest_size=16).digest()
 
 
+def _check_name(owner: type, name: str) -> None:
+    if name in RESERVED_NAMES:
+        raise TypeError(f"{name} must be renamed in {owner.__name__}, because ServiceMachine uses that name")
+
+
 def _check_class(cls: type[ServiceMachine]) -> None:
     """Raises TypeError for mistakes that would otherwise show only in a running cluster."""
     names = [method.name for method in schema_of(cls).methods.values()]
     for name in names:
         if hasattr(ServiceMachine, name) or names.count(name) > 1:
             raise TypeError(f"two base classes have a method {name}. Rename it in the proto")
-    for name in ("forms", "announcements", "versions"):
-        if getattr(cls, name) is not getattr(ServiceMachine, name):
-            raise TypeError(f"{name} must be renamed, because ServiceMachine uses that name for upgrades")
+    for base in cls.__mro__:
+        if base not in ServiceMachine.__mro__:
+            for name in vars(base):
+                _check_name(base, name)
     for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
         if iscoroutinefunction(getattr(cls, name)):
             raise TypeError(f"{name} must not be `async def`, because calls run one at a time")

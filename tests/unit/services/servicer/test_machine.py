@@ -1,6 +1,7 @@
 """A ServiceMachine without a server. The exact texts and bytes in these tests are its permanent format."""
 
 from hashlib import blake2b
+from inspect import getmembers, isfunction
 from zlib import crc32
 
 import pytest
@@ -177,14 +178,33 @@ async def coroutine(*_arguments): ...
         ("idempotency_bytes", 0),
         ("idempotency_bytes", 2 << 30),
         ("code_version", "2"),
-        ("forms", {}),
-        ("announcements", []),
-        ("versions", {}),
     ],
 )
 def test_the_constructor_names_a_mistake(name, value):
     with pytest.raises(TypeError, match=f"{name} must"):
         type("Mistaken", (Till,), {name: value})()
+
+
+HOOKS = {"dump", "load", "digest", "next_deadline_ms", "on_deadline", "has_read_time"}
+METHODS = {name for name, _ in getmembers(ServiceMachine, isfunction) if not name.startswith("_")}
+
+
+@pytest.mark.parametrize("name", [*sorted(METHODS - HOOKS), "forms", "versions"])
+def test_a_name_that_the_server_relies_on_is_refused(name):
+    mixin = type("Mixin", (), {name: lambda _self, _item: None})
+    for bases, namespace in [
+        ((Till,), {name: []}),
+        ((mixin, Till), {}),
+        ((Till, mixin), {}),
+        ((Till,), {"__init__": lambda self: setattr(self, name, [])}),
+    ]:
+        with pytest.raises(TypeError, match=f"{name} must"):
+            type("Mistaken", bases, namespace)()
+
+
+def test_hooks_may_be_overridden():
+    hooks = {name: getattr(Till, name) for name in HOOKS}
+    assert type("Hooked", (Till,), hooks)().digest() == Till().digest()
 
 
 def test_the_generated_base_class_is_required():
