@@ -223,9 +223,11 @@ def _check_class(cls: type[ServiceMachine]) -> None:
         if hasattr(ServiceMachine, name) or names.count(name) > 1:
             raise TypeError(f"two base classes have a method {name}. Rename it in the proto")
     for base in cls.__mro__:
-        if base not in ServiceMachine.__mro__:
+        if not base.__module__.startswith("paxos_rsm."):
             for name in vars(base):
                 _check_name(base, name)
+    if any(getattr(cls, name) is not getattr(ServiceMachine, name) for name in RESERVED_NAMES):
+        raise TypeError("ServiceMachine must come before the StateMachine interfaces among the base classes")
     for name in (*names, "dump", "load", "next_deadline_ms", "on_deadline"):
         if iscoroutinefunction(getattr(cls, name)):
             raise TypeError(f"{name} must not be `async def`, because calls run one at a time")

@@ -9,7 +9,7 @@ from grpc import StatusCode
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine, servicer_pb2
-from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, ClockStateMachine, NewForm, Timeout
 from paxos_rsm.services.servicer.calls import encode_call
 from paxos_rsm.util.varint import length_delimited
 from tests.support.till import (
@@ -200,6 +200,12 @@ def test_a_name_that_the_server_relies_on_is_refused(name):
     ]:
         with pytest.raises(TypeError, match=f"{name} must"):
             type("Mistaken", bases, namespace)()
+
+
+def test_an_interface_may_be_inherited_unless_it_hides_the_implementation():
+    assert type("Clocked", (Till, ClockStateMachine), {})().digest() == Till().digest()
+    with pytest.raises(TypeError, match="before"):
+        type("Hidden", (ClockStateMachine, Till), {})()
 
 
 def test_hooks_may_be_overridden():
