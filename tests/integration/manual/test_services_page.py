@@ -1,4 +1,4 @@
-"""Follows docs/build/grpc-services.md. tests/interop/test_replicated_service.py runs its Node.js client."""
+"""Follows the guides on gRPC services. tests/interop/test_replicated_service.py runs the Node.js client."""
 
 from contextlib import closing
 from types import SimpleNamespace
@@ -9,7 +9,7 @@ from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
 from tests.integration.services.bank import NEW_FIELD, balance, copy_example, deposit, edited
 from tests.integration.waiting import eventually
-from tests.manual import blocks
+from tests.manual import ROOT, all_blocks, blocks
 from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
@@ -45,3 +45,13 @@ def test_from_the_proto_to_an_upgrade(tmp_path):
         _, refusal = reader.run(f"paxos-rsm cluster --machine bank:Bank --base-port {reader.port}")
         assert "code_version" in refusal
         assert "--fresh" in refusal
+
+
+def test_a_list_and_a_watch(tmp_path):
+    page = "docs/build/grpc-streams.md"
+    (output,) = [
+        each.text for each in all_blocks((ROOT / page).read_text("utf-8")) if each.language == "text"
+    ]
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
+        reader.read(page)
+        assert output in reader.printed
