@@ -1,6 +1,7 @@
 """Compares examples/bank on three members with the same servicer on one unreplicated grpcio server.
 
     python -m benchmarks.service --rounds 7 --seconds 1
+    python -m benchmarks.service --beside ../earlier      # adds columns for another checkout
 
 ``h2load`` sends the calls over one connection, to the leader. It cannot vary a header, so the rows that compare calls
 with and without an idempotency key use a Python client. Each load is checked against the balance of its account.
@@ -10,14 +11,15 @@ The grpcio server has one worker thread, because the servicer has no locks. It i
 import argparse
 import asyncio
 import multiprocessing
+import os
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
 from multiprocessing.connection import Connection
@@ -26,6 +28,7 @@ from uuid import uuid4
 
 import grpc
 
+from benchmarks.peers.checkouts import add_beside
 from benchmarks.peers.stores import take_turns
 from benchmarks.peers.table import cell
 from benchmarks.peers.unary import Load, h2load, lasting, settled
@@ -33,7 +36,8 @@ from benchmarks.run import cpu_s
 from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.channel import Channel
 
-EXAMPLE = Path(__file__).resolve().parents[1] / "examples" / "bank"
+ROOT = Path(__file__).resolve().parents[1]
+EXAMPLE = Path("examples", "bank")
 IN_FLIGHT = 64
 ACCOUNT = b"\x0a\x03ann"  # name: "ann"
 DEPOSIT = ACCOUNT + b"\x10\x01"  # cents: 1
@@ -114,18 +118,33 @@ def measure(title: str, endpoint: str, pids: Sequence[int | None], seconds: floa
     return {"calls/s": load.calls_per_s, "CPU µs": used_s / max(load.succeeded, 1) * 1e6}
 
 
-def compare(rounds: int, seconds: float) -> None:
-    with LocalCluster(3, machine="bank:Bank") as cluster, grpcio_server() as (alone, pid):
-        print(
-            "| | three members, calls/s | grpcio, calls/s | three members, CPU µs/call | grpcio, CPU µs/call |"
-        )
-        print("|---|---|---|---|---|")
+def generate(example: Path, folder: Path) -> None:
+    folder.mkdir()
+    shutil.copy(example / "bank.py", folder)
+    flags = [f"-I{example}", f"--python_out={folder}", f"--grpc_python_out={folder}"]
+    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *flags, "bank.proto"], check=True)
+
+
+def cluster_of(checkout: Path, folder: Path) -> LocalCluster:
+    """Returns three members with the package and the example of a checkout."""
+    generate(checkout / EXAMPLE, folder)
+    command = [sys.executable, "-P", "-m", "paxos_rsm", "server", "--until-stdin-closes"]
+    environment = {"PYTHONPATH": os.pathsep.join(map(str, [folder, checkout]))}
+    return LocalCluster(3, machine="bank:Bank", command=command, environment=environment)
+
+
+def at_leader(cluster: LocalCluster, title: str, seconds: float) -> dict[str, float]:
+    leader = cluster[cluster.wait_for_leader()]
+    return measure(title, str(leader.endpoint), [each.pid for each in cluster], seconds)
+
+
+def compare(rounds: int, seconds: float, clusters: Mapping[str, LocalCluster]) -> None:
+    with grpcio_server() as (alone, pid):
+        columns = [f"{name}, {unit}" for unit in ("calls/s", "CPU µs/call") for name in (*clusters, "grpcio")]
+        print(f"| | {' | '.join(columns)} |\n|{'---|' * (len(columns) + 1)}")
         for title in LOADS:
-            leader = str(cluster[cluster.wait_for_leader()].endpoint)
-            measures = {
-                "ours": partial(measure, title, leader, [each.pid for each in cluster], seconds),
-                "grpcio": partial(measure, title, alone, [pid], seconds),
-            }
+            measures = {name: partial(at_leader, each, title, seconds) for name, each in clusters.items()}
+            measures["grpcio"] = partial(measure, title, alone, [pid], seconds)
             cells = [
                 cell(figure[name]) for figure in take_turns(rounds, measures).values() for name in measures
             ]
@@ -136,13 +155,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=1, help="duration of each load")
+    add_beside(parser)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        shutil.copy(EXAMPLE / "bank.py", folder)
-        flags = [f"-I{EXAMPLE}", f"--python_out={folder}", f"--grpc_python_out={folder}"]
-        subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *flags, "bank.proto"], check=True)
-        sys.path.insert(0, folder)  # the servers inherit it
-        compare(options.rounds, options.seconds)
+    checkouts = {"three members": ROOT} | {each.name: each for each in options.beside}
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        clusters = {
+            name: stack.enter_context(cluster_of(each, Path(folder, name)))
+            for name, each in checkouts.items()
+        }
+        sys.path.insert(0, str(Path(folder, "three members")))  # the grpcio server inherits it
+        compare(options.rounds, options.seconds, clusters)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,9 @@ TINY_RUNS = {
     "replicated_sqlite": TinyRun("--megabytes 0.1 --seconds 0.1", r"the restored backup has all \d"),
     "run": TinyRun("--runs 1 --seconds 0.1", r"serializable, 512 in flight: \d"),
     "service": TinyRun("--rounds 1 --seconds 0.1", r"with keys \| \d", "h2load"),
+    "service_streams": TinyRun(
+        "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
+    ),
     "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
     "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),

@@ -1,19 +1,22 @@
 """Members with different protos and limits agree, or the code that cannot agree is refused."""
 
 import json
+from functools import singledispatchmethod
 from itertools import count
 from random import Random
 from zlib import crc32
 
+import grpc
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.json_format import MessageToDict
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import VERSION, Timeout
+from paxos_rsm.grpcio import ServiceMachine, new_uuid, no_side_effects, servicer_pb2
+from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.machines.version_floor import VersionFloor
-from paxos_rsm.services.servicer.calls import decode_call, encode_call, response_of
+from paxos_rsm.services.servicer.calls import decode_call, decode_result, encode_call, response_of
 from paxos_rsm.services.source_hash import source_hash
 from paxos_rsm.testing.servicers import DrawnRequests
 from paxos_rsm.util.protobuf import imports_first
@@ -21,7 +24,7 @@ from paxos_rsm.util.varint import length_delimited
 from tests.support.forms import short_or_long
 from tests.support.protos import compiled, release
 from tests.support.tallies import SecondTally
-from tests.support.till import AT, Till, notice_of, noticed, outcome, restored
+from tests.support.till import ADD, AT, Entry, Till, notice_of, noticed, outcome, restored
 
 FIELDS = "int32 a = 1; int32 b = 2; string s = 3; optional bool o = 4; Colour c = 5; M inner = 6;"
 PROTO = f"""
@@ -38,6 +41,8 @@ service Echo { rpc Call(M) returns (M); }
 enum Colour { RED = 0; }
 message M { optional int32 a = 1; optional string s = 2; optional Colour c = 3; }
 """
+NAMES, NUMBERS = (b"B", b"ab", b"a", b"b", "é".encode(), b""), (-1, -2, 10, 1, 0)
+"""Keys of maps, in the order in which protobuf writes them. It promises no order."""
 
 
 class Echo:
@@ -149,6 +154,48 @@ def test_new_limits_wait_for_the_next_version(caplog):
     assert "RESOURCE_EXHAUSTED" in outcome(call(newer, b"", key="b"))
 
 
+def terms_of(machine):
+    """Returns the version and the format of the terms in a machine's snapshot."""
+    data = b"".join(machine.snapshot()).removeprefix(b"paxos_rsm service\n")
+    head = servicer_pb2.ServiceSnapshot.FromString(data[8 : 8 + int.from_bytes(data[:8])])
+    terms = servicer_pb2.ServiceTerms.FromString(head.terms)
+    return terms.code_version, terms.format
+
+
+def test_an_upgraded_cluster_stays_at_format_1_until_its_next_version():
+    upgraded = noticed(echo(), knows_format_2=False)
+    assert not any(isinstance(each, NewForm) for each in notice_of(upgraded))
+    upgraded.time_out(notice_of(echo()), AT)  # of a member that has not applied any terms
+    assert terms_of(upgraded) == (1, 1)
+    second = noticed(restored(echo(PROTO, 2), upgraded), knows_format_2=False)
+    assert terms_of(second) == (2, 1)
+    assert terms_of(noticed(restored(echo(PROTO, 3), second))) == (3, 2)
+
+
+def test_a_new_cluster_gets_format_2_as_soon_as_all_releases_are_known():
+    new = noticed(echo(), lowest=0, knows_format_2=False)
+    assert terms_of(new) == (1, 1)
+    assert terms_of(noticed(new, lowest=0)) == (1, 2)
+    assert not any(isinstance(each, NewForm) for each in notice_of(new, lowest=0))
+
+
+def test_the_format_never_decreases():
+    newer = restored(echo(PROTO, 2), noticed(echo()))
+    newer.time_out(notice_of(echo(PROTO, 2), knows_format_2=False), AT)
+    assert terms_of(newer) == (1, 2)
+    assert terms_of(noticed(newer, knows_format_2=False)) == (2, 2)
+
+
+def test_the_bytes_of_a_normalized_map():
+    """Members compare these bytes. If a new protobuf fails this test, normalizing must keep this order itself."""
+    proto = PROTO.replace(FIELDS, "map<string, int32> names = 1; map<sint32, bool> numbers = 2;")
+    names = {key: length_delimited(1, length_delimited(1, key) + b"\x10\x01") for key in NAMES}
+    numbers = {key: length_delimited(2, bytes([8, 2 * abs(key) - (key < 0), 0x10, 1])) for key in NUMBERS}
+    machine = noticed(echo(proto, unordered_maps=["M.names", "M.numbers"]))
+    request = b"".join(sorted([*names.values(), *numbers.values()]))
+    assert response_of(call(machine, request)) == b"".join([*names.values(), *numbers.values()])
+
+
 def test_old_code_is_refused_by_a_snapshot_and_by_every_notice():
     new = noticed(echo(GROWN, 2))
     with pytest.raises(MachineFailed, match="needs version 2"):
@@ -196,6 +243,34 @@ def test_one_class_may_implement_two_services():
         assert outcome(both.apply(encode_call(path, b"\x08\x05"), AT)) == 5
 
 
+def test_two_services_share_a_method_with_the_same_messages():
+    proto = PROTO.replace("service Echo", "service Twin { rpc Call(M) returns (M); } service Echo")
+    module = compiled("twins", proto.replace('3";', '3"; package twins;'))
+    both = noticed(type("Both", (Echo, ServiceMachine, module.EchoServicer, module.TwinServicer), {})())
+    for path in ("/twins.Echo/Call", "/twins.Twin/Call"):
+        assert outcome(both.apply(encode_call(path, b"\x08\x05"), AT)) == 5
+
+
+def test_two_services_with_different_messages_need_a_variant_and_a_mark_for_each():
+    proto = "service Other { rpc Add(Own) returns (Own); } message Own { uint32 cents = 1; }"
+    servicer = compiled("other", f'syntax = "proto3"; package other; {proto}').OtherServicer
+    with pytest.raises(TypeError, match="singledispatchmethod"):
+        type("Plain", (Till, servicer), {})()
+
+    class Both(Till, servicer):
+        @no_side_effects
+        @singledispatchmethod
+        def Add(self, request, context):
+            return type(request)(cents=self.cents)
+
+        Add.register(Entry, Till.Add)
+
+    both = noticed(Both())
+    assert "is a command" in outcome(both.query(encode_call(ADD, b"\x08\x05")))
+    assert outcome(both.apply(encode_call(ADD, b"\x08\x05"), AT)) == 5
+    assert outcome(both.query(encode_call("/other.Other/Add", b""))) == 5
+
+
 def test_a_file_with_many_import_paths_is_visited_once():
     pool, files = DescriptorPool(), []
     for number in range(40):
@@ -204,8 +279,27 @@ def test_a_file_with_many_import_paths_is_visited_once():
     assert imports_first(files[-1:]) == tuple(files)
 
 
+def detailed(self, request, context):
+    """A command whose state shows its ID, and whether its context can send error details."""
+    self.checksum = crc32(new_uuid(context).bytes, self.checksum)
+    context.set_trailing_metadata([("checksum", str(self.checksum))])
+    self.checksum += 1
+    context.abort(grpc.StatusCode.ABORTED, "always")
+
+
+def reading(rnd):
+    """Returns a method that changes nothing. Half of them are marked as queries."""
+
+    def read(self, request, context):
+        if self.checksum % 2:
+            context.retry_on_change()
+        return request
+
+    return rnd.choice([no_side_effects, lambda method: method])(read)
+
+
 def grown_releases(rnd):
-    """Yields versions of a service. Each has more methods, fields and enum values, and other limits."""
+    """Yields versions of a service. Each has more methods, fields and enum values, and other limits and marks."""
     fields, methods, maps, numbers = {"A": "", "B": ""}, {}, [], count(1)
     for version in count(1):
         for _ in range(rnd.randint(1, 4)):
@@ -217,6 +311,7 @@ def grown_releases(rnd):
             fields[message] += f"{shape.format(kind)} f{number} = {number};"
             maps.append(f"{message}.f{number}")
         methods[f"Call{rnd.randrange(version)}{rnd.choice('AB')}"] = Echo.Call
+        methods |= {"DetailedA": detailed, "ReadA": reading(rnd), "ReadB": reading(rnd)}
         rpcs = "".join(f"rpc {name}({name[-1]}) returns ({name[-1]});" for name in methods)
         values = "".join(f"V{number} = {number};" for number in range(version))
         proto = f'syntax = "proto3"; service Echo {{{rpcs}}} enum E {{{values}}}'
@@ -239,7 +334,9 @@ class Members:
 
     def decide(self, entry):
         self.log.append(entry)
-        assert len({(self._apply(each, entry), each.digest()) for each in self.machines}) == 1, entry
+        outcomes = {(self._apply(each, entry), each.digest()) for each in self.machines}
+        assert len(outcomes) == 1, entry
+        return outcomes.pop()[0]
 
     def restart(self, index, cls, snapshot):
         applied, slices = snapshot
@@ -256,6 +353,12 @@ def test_members_stay_equal_through_rolling_upgrades_to_random_protos(seed):
     growing = grown_releases(rnd)
     releases = [next(growing) for _ in range(5)]
     members, notices = Members(releases[0]), []
+    upgraded_at = rnd.randint(2, 5)
+    """The first version that runs on a release with format 2."""
+
+    def notice(machine, lowest):
+        knows = min(each.code_version for each in members.machines) >= upgraded_at
+        return notice_of(machine, lowest, len(members.log), knows_format_2=knows)
 
     def step():
         index, action = rnd.randrange(3), rnd.random()
@@ -266,21 +369,26 @@ def test_members_stay_equal_through_rolling_upgrades_to_random_protos(seed):
             members.restart(index, type(machine), rnd.choice(members.snapshots))
         elif action < 0.35:  # a member may be disconnected, and a notice may be late
             lowest = rnd.choice([0, min(each.code_version for each in members.machines)])
-            notices.append(notice_of(machine, lowest, time_ms=len(members.log)))
+            notices.append(notice(machine, lowest))
             members.decide(rnd.choice([notices[-1], rnd.choice(notices)]))
         else:  # a client of any version, whose request may be damaged
-            drawn = decode_call(DrawnRequests(rnd.choice(releases)).command(rnd, 0, 0))
+            workload = DrawnRequests(rnd.choice(releases))
+            drawn = decode_call(rnd.choice([workload.command(rnd, 0, 0), workload.query(rnd)]))
             if action < 0.45:
                 drawn.request += length_delimited(rnd.randint(1, 12), rnd.randbytes(2))
-            members.decide(drawn.SerializeToString())
+            # A channel asks a member first, unless it remembers that the method is a command.
+            if action > 0.8 or b"is a command" in machine.query(drawn.SerializeToString()):
+                members.decide(drawn.SerializeToString())
 
-    members.decide(notice_of(members.machines[0], lowest=0))
+    members.decide(notice(members.machines[0], lowest=0))
     for newer in releases[1:]:
         for index in rnd.sample(range(3), 3):
             members.restart(index, newer, rnd.choice(members.snapshots))
             for _ in range(30):
                 step()
+        assert terms_of(members.machines[0])[1] == 1 or newer.code_version >= upgraded_at
     members.decide(notice_of(members.machines[0]))
+    assert decode_result(members.decide(encode_call("/Echo/DetailedA", b""))).trailers
     assert all(each.checksum and each.cluster_version == 5 for each in members.machines)
 
 

@@ -1,0 +1,166 @@
+"""Streams of a replicated service at a server's port, and through a ServiceChannel."""
+
+import asyncio
+import gc
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from paxos_rsm.grpcio import ServiceChannel
+from paxos_rsm.services import waiting_queries
+from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.server_call import ServerCall
+from tests.stage import settle, simulated, staged
+from tests.support.feed import READ, Feed, Post, listing, stubs, watching
+
+pytestmark = simulated
+
+
+@pytest.fixture(autouse=True)
+def _clocks(simulated_loop, monkeypatch):
+    for module in ("channel", "port"):
+        clock = SimpleNamespace(monotonic=simulated_loop.time)
+        monkeypatch.setattr(f"paxos_rsm.services.servicer.{module}.time", clock)
+
+
+async def at_port(stage):
+    call = await stage.channel.stream(READ)
+    call.write_nowait(b"", end=True)
+    try:
+        while (response := await call.read()) is not None:
+            yield Post.FromString(response)
+    finally:
+        call.cancel()
+
+
+async def through_client(stage):
+    async with stage.client() as client:
+        async for each in stubs.FeedStub(ServiceChannel(client)).Read(Post()):
+            yield each
+
+
+def through_server(stage):
+    return stubs.FeedStub(ServiceChannel(stage.server)).Read(Post())
+
+
+@pytest.fixture(params=[at_port, through_client, through_server])
+def read(request):
+    return request.param
+
+
+def publish(stage, count=1):
+    return stubs.FeedStub(ServiceChannel(stage.server)).Publish(Post(number=count))
+
+
+class Unchanging(Feed):
+    def has_changed(self):
+        return False
+
+    def part_of(self, request):
+        return 0
+
+
+@pytest.mark.parametrize("cls", [Feed, Unchanging])
+async def test_a_list_continues_without_a_change(read, cls, simulated_loop):
+    async with staged(cls(listing, 2100)) as stage:
+        began = simulated_loop.time()
+        assert [each.number async for each in read(stage)] == list(range(2100))
+        assert simulated_loop.time() - began < 1
+
+
+async def test_a_watch_outlasts_a_quiet_minute(read):
+    async with staged(Feed(count=1)) as stage:
+        watch = read(stage)
+        assert (await anext(watch)).number == 0
+        following = asyncio.ensure_future(anext(watch))
+        await asyncio.sleep(60)
+        await publish(stage)
+        assert (await following).number == 1
+        await watch.aclose()
+
+
+async def test_a_client_that_does_not_read_stops_its_runs(read):
+    async with staged(Feed(lambda *run: listing(*run, size_bytes=60_000), 1000)) as stage:
+        stream = read(stage)
+        await anext(stream)
+        await asyncio.sleep(3)
+        assert stage.machine.runs == 1
+        assert [(await anext(stream)).number for _ in range(40)] == list(range(1, 41))
+        await stream.aclose()
+
+
+async def test_later_runs_wait_for_the_pause_after_a_pass(read, monkeypatch, simulated_loop):
+    def end_slice(self, due):
+        self._spent_s = 0.25  # work takes no simulated time
+        self._repeat(due)
+
+    monkeypatch.setattr(waiting_queries.WaitingQueries, "_end_slice", end_slice)
+    async with staged(Feed(listing, 4500)) as stage:
+        began = simulated_loop.time()
+        assert len([each async for each in read(stage)]) == 4500
+        assert simulated_loop.time() - began == pytest.approx(3, abs=0.5)
+
+
+async def test_a_list_does_not_rerun_the_watches():
+    async with staged(Feed(count=1)) as stage:
+        watch = at_port(stage)
+        await anext(watch)
+        await asyncio.sleep(7)  # until the leader has padded the log
+        stage.machine.read, stage.machine.count, stage.machine.runs = listing, 2500, 0
+        assert len([each async for each in at_port(stage)]) == 2500
+        assert stage.machine.runs == 3
+        await watch.aclose()
+
+
+async def test_a_watch_at_the_port_waits_while_a_snapshot_replaces_the_state():
+    async with staged(Feed(count=1)) as stage:
+        watch = at_port(stage)
+        await anext(watch)
+        await settle()
+        stage.node.log.waits_for_state = True
+        stage.queries.waiting._applied()
+        await settle()
+        stage.node.log.waits_for_state = False
+        await publish(stage)
+        assert (await anext(watch)).number == 1
+        await watch.aclose()
+
+
+@pytest.mark.parametrize("fault", [lambda stage: stage.set_leader(False), lambda stage: stage.server.stop()])
+async def test_a_watch_ends_at_a_member_that_is_cut_off_or_stops(read, fault):
+    async with staged(Feed(count=1)) as stage:
+        watch = read(stage)
+        await anext(watch)
+        following = asyncio.ensure_future(anext(watch))
+        await settle()
+        await fault(stage)
+        with pytest.raises((RpcError, grpc.RpcError), match="UNAVAILABLE"):
+            await following
+
+
+async def test_a_waiting_watch_ends_when_its_client_follows_a_restored_cluster():
+    async with staged(Feed(count=1)) as stage, stage.client() as client:
+        watch = stubs.FeedStub(ServiceChannel(client)).Read(Post())
+        await anext(watch)
+        client._core.session.cluster.replacements += 1
+        with pytest.raises(grpc.RpcError, match="ABORTED"):
+            await anext(watch)
+
+
+@pytest.mark.slow
+async def test_an_abandoned_stream_is_freed_without_the_garbage_collector():
+    async with staged(Feed(count=1)) as stage:
+        gc.collect()
+        gc.disable()
+        try:
+            for generator in (watching, lambda *run: listing(*run, size_bytes=600_000)):
+                stage.machine.read = generator
+                stream = at_port(stage)
+                await anext(stream)
+                await stream.aclose()
+                stage.machine.count = 10
+            await settle()
+            assert not [each for each in gc.get_objects() if type(each) is ServerCall and each.path == READ]
+        finally:
+            gc.enable()
