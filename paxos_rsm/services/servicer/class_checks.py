@@ -1,11 +1,10 @@
 """Refuses a subclass of ServiceMachine that cannot be replicated."""
 
-from collections.abc import Collection
 from functools import singledispatchmethod
 from inspect import getattr_static, isasyncgenfunction, iscoroutinefunction
 from typing import Any
 
-from paxos_rsm.services.servicer.schema import UserMethod, schema_of
+from paxos_rsm.services.servicer.schema import schema_of
 
 RESERVED_NAMES = frozenset(
     {"apply", "query", "snapshot", "restore"}
@@ -27,7 +26,14 @@ def check_class(cls: Any, machine: type) -> None:
     for name in sorted({each.name for each in methods}):
         if hasattr(machine, name):
             raise TypeError(f"two base classes have a method {name}. Rename it in the proto")
-        _check_shared_name(cls, name, [each for each in methods if each.name == name])
+        # One function may serve several services, if it cannot mistake their messages.
+        kinds = {(m.request_type, m.response_type, m.is_stream) for m in methods if m.name == name}
+        is_dispatched = isinstance(getattr_static(cls, name), singledispatchmethod)
+        if len(kinds) > (len({request for request, _, _ in kinds}) if is_dispatched else 1):
+            raise TypeError(
+                f"two services have a method {name} with different messages. If their requests differ in type, make "
+                "it a functools.singledispatchmethod. Otherwise rename it in one proto"
+            )
     for base in cls.__mro__:
         if not base.__module__.startswith("paxos_rsm."):
             for name in vars(base):
@@ -52,14 +58,3 @@ def check_class(cls: Any, machine: type) -> None:
             raise TypeError(f"{name} must be a positive integer")
     if cls.idempotency_bytes > 1 << 30:  # a snapshot has them in one message, which protobuf limits to 2 GiB
         raise TypeError("idempotency_bytes must be at most 1 GiB")
-
-
-def _check_shared_name(cls: type, name: str, methods: Collection[UserMethod]) -> None:
-    """One function may serve several services, if it cannot mistake their messages."""
-    signatures = {(each.request_type, each.response_type, each.is_stream) for each in methods}
-    is_dispatched = isinstance(getattr_static(cls, name), singledispatchmethod)
-    if len(signatures) > (len({each.request_type for each in methods}) if is_dispatched else 1):
-        raise TypeError(
-            f"two services have a method {name} with different messages. If their requests differ in type, make it "
-            "a functools.singledispatchmethod. Otherwise rename it in one proto"
-        )

@@ -49,9 +49,16 @@ def test_from_the_proto_to_an_upgrade(tmp_path):
 
 def test_a_list_and_a_watch(tmp_path):
     page = "docs/build/grpc-streams.md"
-    (output,) = [
-        each.text for each in all_blocks((ROOT / page).read_text("utf-8")) if each.language == "text"
-    ]
+    found = all_blocks((ROOT / page).read_text("utf-8"))
+    (output,) = [each.text for each in found if each.language == "text"]
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(page)
         assert output in reader.printed
+
+        reader.stop_cluster()
+        with open(tmp_path / "feed.py", "a") as code:
+            code.write(found[-1].text)
+        program = (tmp_path / "reader.py").read_text()
+        (tmp_path / "reader.py").write_text(program.replace('print("list:"', '# print("list:"'))
+        reader.start_cluster("paxos-rsm cluster --machine feed:Feed")
+        assert "watch: watching\nwatch: second" in reader.type("python reader.py")

@@ -6,7 +6,7 @@ from uuid import UUID
 import pytest
 from grpc import StatusCode
 
-from paxos_rsm.grpcio import ServiceContext, new_uuid
+from paxos_rsm.grpcio import new_uuid
 from paxos_rsm.machines.base import Position
 from paxos_rsm.services.servicer.calls import decode_result, metadata_of
 from paxos_rsm.wire.call_headers import encode_status
@@ -15,8 +15,10 @@ from paxos_rsm.wire.metadata import encode_metadata
 from tests.support.till import ADD, AT, GET, Till, add, call_of, noticed, outcome, restored
 
 DETAILS = "grpc-status-details-bin"
+PLAIN_FAILURE = b"\xb0\x06\n\xba\x06\x02no"
 FIRST_NAMES = {"abort", "set_code", "set_details", "invocation_metadata", "retry_on_change"}
 FIRST_NAMES |= {"status", "message", "is_waiting"}
+SECOND_NAMES = {"abort_with_status", "set_trailing_metadata", "trailers", "checkpoint", "cursor"}
 
 
 def aborting(trailers, message="no"):
@@ -24,15 +26,16 @@ def aborting(trailers, message="no"):
     return lambda context: context.abort_with_status(status)
 
 
-def test_a_command_of_format_1_has_only_the_names_of_its_release():
-    contexts = []
-    add(noticed(Till(contexts.append), knows_format_2=False))
-    assert {name for name in dir(contexts[0]) if not name.startswith("_")} == FIRST_NAMES
-
-
 @pytest.mark.parametrize(
-    "name", sorted({name for name in dir(ServiceContext) if name[0] != "_"} - FIRST_NAMES)
+    ("knows_format_2", "names"), [(False, FIRST_NAMES), (True, FIRST_NAMES | SECOND_NAMES)]
 )
+def test_a_command_has_only_the_names_of_its_format(knows_format_2, names):
+    contexts = []
+    add(noticed(Till(contexts.append), knows_format_2=knows_format_2))
+    assert {name for name in dir(contexts[0]) if not name.startswith("_")} == names
+
+
+@pytest.mark.parametrize("name", sorted(SECOND_NAMES))
 def test_a_newer_name_fails_as_it_did_in_format_1(name):
     till = noticed(Till(lambda context: getattr(context, name)), knows_format_2=False)
     assert add(restored(Till(till.then), till)) == (
@@ -81,24 +84,29 @@ def test_only_a_failure_has_trailers():
     ]
     + [("a", value) for value in ("é", "b\r\nc: d", b"\xff")],
 )
-def test_an_invalid_trailer_fails_the_call(trailer):
-    expected = f"UNKNOWN: the trailer {trailer[0]!a} needs a valid name, and ASCII or the suffix -bin"
-    assert add(noticed(Till(aborting([trailer])))) == expected
+def test_an_invalid_trailer_is_dropped_with_the_others(trailer, caplog):
+    assert noticed(Till(aborting([("a", "b"), trailer]))).apply(call_of(ADD), AT) == PLAIN_FAILURE
+    assert "dropped the trailers" in caplog.text
 
 
 @pytest.mark.parametrize("trailers", [[("a-bin", bytes(4096 - 36))], [("a", "")] * 125])
-def test_trailers_are_limited(trailers):
-    assert add(noticed(Till(aborting(trailers)))) == "UNKNOWN: the trailers exceed 4096 bytes"
+def test_too_large_trailers_are_dropped(trailers):
+    assert noticed(Till(aborting(trailers))).apply(call_of(ADD), AT) == PLAIN_FAILURE
 
 
 @pytest.mark.parametrize(
-    ("message", "chars"), [("x" * 2400, 2400), ("x" * 2401, 200), ("😀" * 200, 200), ("😀" * 600, 200)]
+    ("trailer", "message", "chars"),
+    [
+        ((DETAILS, bytes(1800)), "x" * 1700, 1700),
+        ((DETAILS, bytes(4096 - 32 - len(DETAILS))), " " * 9000, 757),
+        (("grpc-retry-pushback-ms", "5"), "😀" * 9000, 638),
+    ],
+    ids=["whole", "largest trailers", "smallest trailers"],
 )
-def test_a_message_stays_whole_while_it_fits_beside_the_largest_trailers(message, chars):
-    trailers = [(DETAILS, bytes(4096 - 32 - len(DETAILS)))]
-    result = decode_result(noticed(Till(aborting(trailers, message))).apply(call_of(ADD), AT))
-    assert (result.details, metadata_of(result.trailers)) == (message[:chars], tuple(trailers))
-    sent = encode_status(result.code, result.details) + encode_fields(encode_metadata(trailers))
+def test_a_message_gets_the_space_that_the_trailers_leave(trailer, message, chars):
+    result = decode_result(noticed(Till(aborting([trailer], message))).apply(call_of(ADD), AT))
+    assert (result.details, metadata_of(result.trailers)) == (message[:chars], (trailer,))
+    sent = encode_status(result.code, result.details) + encode_fields(encode_metadata([trailer]))
     assert len(sent) + 5 * 32 + len(":status200content-typeapplication/grpc") <= 8192
 
 

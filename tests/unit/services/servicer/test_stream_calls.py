@@ -3,12 +3,12 @@
 import asyncio
 import gc
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import grpc
 import pytest
 
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.services import waiting_queries
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.server_call import ServerCall
 from tests.stage import settle, simulated, staged
@@ -53,6 +53,10 @@ def publish(stage, count=1):
     return stubs.FeedStub(ServiceChannel(stage.server)).Publish(Post(number=count))
 
 
+async def length(stream):
+    return len([each async for each in stream])
+
+
 class Unchanging(Feed):
     def has_changed(self):
         return False
@@ -90,16 +94,22 @@ async def test_a_client_that_does_not_read_stops_its_runs(read):
         await stream.aclose()
 
 
-async def test_later_runs_wait_for_the_pause_after_a_pass(read, monkeypatch, simulated_loop):
-    def end_slice(self, due):
-        self._spent_s = 0.25  # work takes no simulated time
-        self._repeat(due)
+async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_the_pass(read, simulated_loop):
+    def slow(feed, context):
+        work_s.append(0.1)
+        simulated_loop.call_soon(order.append, "other work")
+        order.append("run")
+        return listing(feed, context)
 
-    monkeypatch.setattr(waiting_queries.WaitingQueries, "_end_slice", end_slice)
-    async with staged(Feed(listing, 4500)) as stage:
+    work_s, order = [], []
+    async with staged(Feed(slow, 2500)) as stage:
+        stage.queries.waiting._loop = loop = Mock(wraps=simulated_loop)
+        loop.time = lambda: simulated_loop.time() + sum(work_s)  # work takes no simulated time
+        loop.call_at = lambda at, wake: simulated_loop.call_at(at - sum(work_s), wake)
         began = simulated_loop.time()
-        assert len([each async for each in read(stage)]) == 4500
-        assert simulated_loop.time() - began == pytest.approx(3, abs=0.5)
+        assert await asyncio.gather(*(length(read(stage)) for _ in range(3))) == [2500] * 3
+        assert order == ["run", "other work"] * 9
+        assert 6 * 0.4 <= simulated_loop.time() - began <= 9 * 0.4
 
 
 async def test_a_list_does_not_rerun_the_watches():

@@ -1,5 +1,6 @@
 """The runs of a streaming query, without a server."""
 
+from copy import copy
 from itertools import count
 from random import Random
 
@@ -63,10 +64,23 @@ def test_a_filter_that_finds_nothing_ends_its_runs_too():
     assert pages_and_end(Feed(filtering, 2500)) == ([1, 0, 0], "OK")
 
 
-def test_a_slow_run_ends_at_a_checkpoint():
-    feed = Feed(listing, 10)
-    feed.time_streams_by(count(step=0.007).__next__)
+@pytest.mark.parametrize("start_s", [0, 0.5])
+def test_a_slow_run_ends_at_a_checkpoint_however_long_its_start_takes(start_s):
+    def slow(feed, context):
+        seconds.append(start_s)
+        for each in listing(feed, context):
+            seconds.append(0.004)
+            yield each
+
+    feed, seconds = Feed(slow, 10), []
+    feed.time_streams_by(lambda: sum(seconds))
     assert pages_and_end(feed) == ([4, 4, 2], "OK")
+
+
+def test_stalls_of_the_process_end_no_watch():
+    feed = Feed(count=3)
+    feed.time_streams_by(count(step=5).__next__)
+    assert pages_and_end(feed) == ([1, 1, 1], WAITS)
 
 
 @pytest.mark.parametrize(("size_bytes", "step_s"), [(0, 0), (1 << 20, 0), (0, 0.3)])
@@ -124,17 +138,19 @@ def test_a_watch_misses_and_repeats_nothing_on_changing_members(seed):
     assert sent + caller.read(feed) == list(range(feed.count))
 
 
-def test_a_cursor_is_stored_at_its_checkpoint_as_json():
+@pytest.mark.parametrize("cursor", [0, "", "tuple ", {"after": ["a", 1]}, ("a", 1.5), []], ids=repr)
+def test_the_next_run_gets_the_cursor_as_it_was_at_its_checkpoint(cursor):
     cursors = []
 
     def changing(feed, context):
         cursors.append(context.cursor)
-        context.checkpoint(cursor := {"after": ("a", 1)})
-        cursor.clear()
+        context.checkpoint(changed := copy(cursor))
+        if isinstance(changed, dict):
+            changed.clear()
         context.retry_on_change()
 
     Caller().read(Feed(changing))
-    assert cursors == [None, {"after": ["a", 1]}]
+    assert cursors == [None, cursor]
 
 
 @pytest.mark.parametrize(
@@ -143,6 +159,7 @@ def test_a_cursor_is_stored_at_its_checkpoint_as_json():
         (lambda context: context.abort(StatusCode.NOT_FOUND, "gone"), "NOT_FOUND"),
         (lambda context: context.set_code(StatusCode.ABORTED), "ABORTED"),
         (lambda context: context.checkpoint(b"no JSON"), "UNKNOWN"),
+        (lambda context: context.checkpoint({1: "a key that JSON changes"}), "UNKNOWN"),
         (lambda context: ["no message"], "UNKNOWN"),
     ],
 )
