@@ -23,6 +23,7 @@ __all__ = [
     "dynamo",
     "etcdctl35",
     "go_client",
+    "google_python",
     "grpcio",
     "grpcurl",
     "node_modules",
@@ -41,6 +42,7 @@ GRPCIO_NEW, GRPCIO_OLD = "1.86.0", "1.76.0"
 """Two releases, a year apart."""
 PATRONI = "patroni[etcd3,raft,psycopg2-binary]==4.1.5"
 DYNAMO = "ai-dynamo-runtime==1.6.1"
+GOOGLE = ("google-api-core==2.46.2", "googleapis-common-protos==1.76.0", "grpcio-status==1.86.1")
 NODE_PACKAGES = ("@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1", "etcd3@1.1.2")
 GOPATH = Path("/usr/share/gocode")
 INSTALL_TIMEOUT_S = 300.0
@@ -173,6 +175,15 @@ def _debian_python() -> str:
 def dynamo() -> str:
     """Returns a Python with NVIDIA Dynamo's runtime. Raises Unavailable."""
     return _python_with("dynamo", DYNAMO)
+
+
+@cache
+def google_python() -> str:
+    """Returns a Python with Google's client library and common protos, which can also run our servers.
+
+    Raises Unavailable.
+    """
+    return _python_with("google", *GOOGLE, *_requirements())
 
 
 @cache
