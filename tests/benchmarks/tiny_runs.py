@@ -26,6 +26,7 @@ TINY_RUNS = {
     "replicated_sqlite": TinyRun("--megabytes 0.1 --seconds 0.1", r"the restored backup has all \d"),
     "run": TinyRun("--runs 1 --seconds 0.1", r"serializable, 512 in flight: \d"),
     "service": TinyRun("--rounds 1 --seconds 0.1", r"with keys \| \d", "h2load"),
+    "service_doors": TinyRun("--rounds 1 --seconds 0.1", r"queries, blocking front \| \d"),
     "service_streams": TinyRun(
         "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
     ),

@@ -58,6 +58,13 @@ def test_client_certificates_must_have_an_allowed_hostname(authority):
     assert "--client-cert-allowed-hostname" in port.refusal({"subjectAltName": (("DNS", "db"),)})
 
 
+def test_a_service_port_beside_a_client_port_that_lets_everyone_in_gets_a_warning(authority, caplog):
+    urls = {"listen_service_urls": ("https://0.0.0.0:2382",), "listen_client_urls": ("https://0.0.0.0:2379",)}
+    config = secure(authority, advertise_client_urls=("https://127.0.0.1:2379",), **urls)
+    assert "administrators" not in security_log(config, caplog)
+    assert "administrators" in security_log(replace(config, trusted_ca_file=""), caplog)
+
+
 def test_auto_tls_creates_certificates_with_a_private_key_file_and_warns(tmp_path, caplog):
     config = ServerConfig(
         data_dir=str(tmp_path),

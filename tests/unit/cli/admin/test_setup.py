@@ -198,7 +198,12 @@ def test_a_state_machine_is_remembered_and_prometheus_gets_no_certificate():
         f"db1=127.0.0.1 db2=[::1] --machine shop:Shop --package {wheel(1, '')} --metrics-port 9000"
     )
     assert "every certificate can write" in output
-    assert "Warning" not in output + set_up(f"db3=db3.example --package {wheel(2, '')}") + set_up()
+    for each in (output, set_up(f"db3=db3.example --package {wheel(2, '')}"), set_up()):
+        assert each.count("Warning") == each.count("Warning: every caller is an administrator") == 1
+    assert (
+        "service" not in settings("db1").partition("# END")[0].lower() + Path("paxos/setup.json").read_text()
+    )
+    assert not list(Path("paxos").rglob("callers*"))
     for name, host in {"db1": "127.0.0.1", "db2": "[::1]", "db3": "0.0.0.0"}.items():
         assert "PAXOS_RSM_MACHINE=shop:Shop\n" in settings(name)
         assert f"PAXOS_RSM_LISTEN_METRICS_URLS=http://{host}:9000\n" in settings(name).replace("'", "")
@@ -212,8 +217,22 @@ def test_a_state_machine_is_remembered_and_prometheus_gets_no_certificate():
 
 @pytest.mark.parametrize("module", ["shop/till.py", "shop/till/__init__.py", "shop/till.abi3.so"])
 def test_a_state_machine_outside_the_package_gets_a_warning(module):
-    assert "Warning" not in set_up(f"127.0.0.1 --machine shop.till:Till --package {wheel(1, '', module)}")
+    assert "lacks" not in set_up(f"127.0.0.1 --machine shop.till:Till --package {wheel(1, '', module)}")
     assert "lacks the module" in set_up("--machine shop.til:Till")
+
+
+def test_a_service_port_gets_a_separate_ca_whose_key_stays_off_the_servers():
+    output = set_up(f"{THREE} --machine shop:Shop --package {wheel(1, '')} --service-port 9000")
+    assert "paxos-rsm cert --to paxos/callers --user" in output
+    authority = Path("paxos/callers/ca.crt").read_bytes()
+    assert "Warning" not in output + set_up("db4=db4.example")
+    assert Path("paxos/db4/callers.crt").read_bytes() == authority != certificates()["ca"]
+    assert [file.name for file in Path("paxos/db4").glob("*.key")] == ["db4.key"]
+    assert "PAXOS_RSM_LISTEN_SERVICE_URLS=https://0.0.0.0:9000\n" in settings("db4")
+    assert "PAXOS_RSM_SERVICE_TRUSTED_CA_FILE=/etc/paxos-rsm/callers.crt\n" in settings("db4")
+
+    Path("paxos/callers/ca.crt").unlink()
+    assert "callers/ca.crt is missing" in refused("setup", code=1)
 
 
 def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
@@ -236,6 +255,9 @@ def test_a_state_machine_with_wrong_flags_is_refused_before_any_file_is_written(
         f"--machine shop:Shop --package {wheel(1, 'a = shop:A')}": "declares objects",
         f"--machine shop:Shop --package {wheel(2, '')} --peer-port 2381": "another --metrics-port",
         "--metrics-port 9000": "needs --machine",
+        "--service-port 9000": "needs --machine",
+        f"--machine shop:Shop --package {wheel(2, '')} --service-port 2381": "another --service-port",
+        f"callers=::1 --machine shop:Shop --package {wheel(2, '')} --service-port 9000": "user or a folder",
     }.items():
         assert words in refused("setup", "127.0.0.1", *line.split(), code=1)
     assert not Path("paxos").exists()

@@ -6,9 +6,15 @@ from uuid import UUID
 import pytest
 from grpc import StatusCode
 
-from paxos_rsm.grpcio import new_uuid
+from paxos_rsm.grpcio import caller_of, new_uuid
 from paxos_rsm.machines.base import Position
-from paxos_rsm.services.servicer.calls import decode_result, metadata_of
+from paxos_rsm.services.servicer.calls import (
+    decode_result,
+    encode_call,
+    logged_keys,
+    logged_metadata,
+    metadata_of,
+)
 from paxos_rsm.wire.call_headers import encode_status
 from paxos_rsm.wire.header_blocks import encode_fields
 from paxos_rsm.wire.metadata import encode_metadata
@@ -138,3 +144,33 @@ def test_ids_differ_by_command_position_and_time():
 
 def test_a_query_cannot_make_an_id():
     assert outcome(Till(new_uuid).query(call_of(GET))) == "UNKNOWN: only a command can call new_uuid"
+
+
+def call_by(caller, key):
+    sent = [("idempotency-key", key), (":caller", "eve"), ("authorization", "secret")]
+    return encode_call(ADD, b"\x08\x01", logged_metadata(sent, logged_keys([":caller"]), caller))
+
+
+@pytest.mark.parametrize("knows_format_2", [False, True])
+def test_no_two_pairs_of_caller_and_key_share_a_result(knows_format_2):
+    till = noticed(Till(), knows_format_2=knows_format_2)
+    pairs = [
+        ("a", "b"),
+        ("b", "b"),
+        ("ab", "c"),
+        ("a", "bc"),
+        ("a\0b", "c"),
+        ("a", "b\0c"),
+        (None, "a\0b"),
+        ("", "b"),
+    ]
+    for _ in ("call", "retry"):
+        assert [outcome(till.apply(call_by(*pair), AT)) for pair in pairs] == list(range(1, 9))
+
+
+def test_a_method_sees_its_caller_and_the_key_as_it_was_sent():
+    seen = []
+    till = noticed(Till(lambda context: seen.append((caller_of(context), context.invocation_metadata()))))
+    till.apply(call_by("änn", "k"), AT)
+    assert seen == [("änn", ((":caller", "änn"), ("idempotency-key", "k")))]
+    assert outcome(till.apply(call_by(None, "k"), AT)) == "UNAUTHENTICATED: this call names no caller"

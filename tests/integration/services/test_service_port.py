@@ -1,0 +1,220 @@
+"""What a caller can and cannot do at the service port of a server with TLS."""
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+import httpx
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from paxos_rsm import Server, ServerConfig
+from paxos_rsm._proto import reflection_pb2
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.etcd.gateway.gateway_calls import routes
+from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
+from paxos_rsm.grpcio import caller_of
+from paxos_rsm.testing import PortHolder
+from paxos_rsm.wire.channel import Channel, ChannelOptions
+from paxos_rsm.wire.codes import RpcError
+from tests.integration.waiting import TIMEOUT_S
+from tests.support import feed  # noqa: F401 (a proto of this process that the server does not serve)
+from tests.support.certificates import Authority
+from tests.support.till import ADD, GET, Entry, Till
+
+REFLECTION = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
+
+
+class Naming(Till):
+    metadata_keys = (":caller",)
+
+    def Add(self, request, context):
+        return Entry(note=caller_of(context), cents=super().Add(request, context).cents)
+
+    def Get(self, request, context):
+        return Entry(note=caller_of(context))
+
+
+class Doors:
+    def __init__(self, folder, ports):
+        self.admins, self.callers = Authority(folder / "admins"), Authority(folder / "callers")
+        self.client, self.peer, self.service = (f"127.0.0.1:{port}" for port in ports)
+        files = self.admins.server()
+        own = {"cert_file": files.cert_file, "key_file": files.key_file, "trusted_ca_file": self.admins.file}
+        self.config = ServerConfig(
+            data_dir=str(folder / "data"),
+            listen_client_urls=(f"https://{self.client}",),
+            listen_peer_urls=(f"https://{self.peer}",),
+            listen_service_urls=(f"https://{self.service}",),
+            service_trusted_ca_file=str(self.callers.file),
+            **{f"{side}{name}": str(file) for name, file in own.items() for side in ("", "peer_")},
+        )
+
+    def tls(self, name):
+        authority = self.admins if name == "root" else self.callers
+        return authority.client(name, ca_file=self.admins.file).for_client()
+
+    @asynccontextmanager
+    async def channel(self, address, name):
+        channel = Channel(address, ChannelOptions(tls=self.tls(name)))
+        try:
+            yield channel
+        finally:
+            await channel.close()
+
+    async def call(self, address, name, path=ADD, metadata=()):
+        """Returns the caller and the cents in the response, or the name of the status."""
+        async with self.channel(address, name) as channel:
+            try:
+                response = await channel.unary(path, b"\x08\x01", metadata=metadata, timeout_s=TIMEOUT_S)
+            except RpcError as error:
+                return error.code.name
+        return Entry.FromString(response).note, Entry.FromString(response).cents
+
+
+@pytest.fixture
+def doors(tmp_path):
+    with PortHolder() as holder:
+        yield Doors(tmp_path, holder.take_row(3))
+
+
+@pytest.fixture
+async def server(doors):
+    async with Server(doors.config, Naming()) as server:
+        yield server
+
+
+async def test_only_the_service_health_and_reflection_have_methods_there(doors, server):
+    paths = server._services.grpc.calls.methods.keys()
+    served = {
+        path for path in paths if path.startswith(("/till.Till/", "/grpc.health.", "/grpc.reflection."))
+    }
+    assert server._services._servers[0].calls.methods.keys() == served
+    assert {"/paxos_rsm.v1.Session/Stream", "/etcdserverpb.Cluster/MemberRemove"} <= paths - served
+    async with doors.channel(doors.service, "ann") as channel:
+        for path in paths - served:
+            with pytest.raises(RpcError, match=r"UNIMPLEMENTED.*client port"):
+                await channel.unary(path, b"")
+        assert Entry.FromString(await channel.unary(GET, b"")).note == "ann"
+        assert await channel.unary("/grpc.health.v1.Health/Check", b"\n\x08liveness") == b"\x08\x01"
+
+
+@pytest.mark.parametrize("http2", [False, True])
+async def test_no_http_route_is_served_there(doors, server, http2):
+    async def status_of(address, name, method, path):
+        async with httpx.AsyncClient(
+            verify=doors.tls(name), http2=http2, trust_env=False, timeout=None
+        ) as client:
+            with suppress(httpx.TransportError):
+                return (await client.request(method, f"https://{address}{path}")).status_code
+
+    pages = [("GET", path) for path in server._services.http._monitoring.pages()]
+    calls = [("POST", f"{prefix}/{path}") for prefix in PREFIXES for path in routes()]
+    for route in (("GET", "/metrics"), ("POST", "/v3/maintenance/status")):
+        assert route in pages + calls
+        assert await status_of(doors.client, "root", *route) == 200
+    found = {await status_of(doors.service, "ann", *route) for route in pages + calls}
+    assert found == ({405, 415} if http2 else {None})
+
+
+async def test_reflection_describes_only_the_served_protos(doors, server):
+    async def ask(address, name, **request):
+        async with doors.channel(address, name) as channel:
+            stream = await channel.stream(REFLECTION)
+            await stream.write(reflection_pb2.ServerReflectionRequest(**request).SerializeToString())
+            response = reflection_pb2.ServerReflectionResponse.FromString(await stream.read())
+        files = map(FileDescriptorProto.FromString, response.file_descriptor_response.file_descriptor_proto)
+        return [each.name for each in (*files, *response.list_services_response.service)]
+
+    services = await ask(doors.service, "ann", list_services="")
+    assert {name.split(".")[-1] for name in services} == {"Till", "Health", "ServerReflection"}
+    for name in services:
+        assert await ask(doors.service, "ann", file_containing_symbol=name)
+    for hidden in ({"file_containing_symbol": "paxos_rsm.v1.Admin"}, {"file_by_filename": "unit_feed.proto"}):
+        assert await ask(doors.client, "root", **hidden)
+        assert not await ask(doors.service, "ann", **hidden)
+
+
+async def test_a_certificate_names_its_caller_only_there_and_opens_no_other_port(doors, server):
+    key = [("idempotency-key", "k")]
+    found = [await doors.call(doors.service, name, metadata=key) for name in ("ann", "bob", "ann")]
+    assert found == [("ann", 1), ("bob", 2), ("ann", 1)]
+    assert await doors.call(doors.client, "root", metadata=key) == "UNAUTHENTICATED"
+    assert await doors.call(doors.peer, "root") == "UNIMPLEMENTED"
+    for address, name in ((doors.client, "ann"), (doors.peer, "ann"), (doors.service, "root")):
+        assert await doors.call(address, name) == "UNAVAILABLE"
+
+
+async def test_no_client_can_set_the_caller(doors, server):
+    for address, name in ((doors.service, "ann"), (doors.client, "root")):
+        assert await doors.call(address, name, metadata=[(":caller", "bob")]) == "INTERNAL"  # a reset
+    assert server._machine.cents == 0
+
+
+async def test_a_uri_wins_over_the_common_name(doors, server):
+    files, authority = doors.callers.client("ann"), doors.callers.file
+    old = x509.load_pem_x509_certificate(files.cert_file.read_bytes())
+    times = old.not_valid_before_utc, old.not_valid_after_utc
+    names = [x509.DNSName("ann.example"), x509.UniformResourceIdentifier("spiffe://shop.example/ann")]
+    builder = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), 1, *times)
+    key = serialization.load_pem_private_key(authority.with_suffix(".key").read_bytes(), None)
+    new = builder.add_extension(x509.SubjectAlternativeName(names), False).sign(key, hashes.SHA256())
+    files.cert_file.write_bytes(new.public_bytes(serialization.Encoding.PEM))
+    assert await doors.call(doors.service, "ann") == ("spiffe://shop.example/ann", 1)
+
+
+async def test_new_certificates_count_without_a_restart(doors, server, tmp_path):
+    old, doors.callers = doors.callers, Authority(tmp_path / "new callers")
+    old_admins, doors.admins = doors.admins, Authority(tmp_path / "new admins")
+    assert await doors.call(doors.service, "ann") == "UNAVAILABLE"
+    for own, new in ((old, doors.callers), (old_admins, doors.admins)):
+        new.server()
+        for name in ("ca.crt", "server.crt", "server.key"):
+            (own.directory / name).write_bytes((new.directory / name).read_bytes())
+    assert await doors.call(doors.service, "ann") == ("ann", 1)
+
+
+async def test_both_ports_share_the_limits_the_memory_and_the_metrics(doors, server):
+    service, client = server._services._servers
+    assert (service.limits, service.calls.budget) == (client.limits, client.calls.budget)
+    await doors.call(doors.service, "ann")
+    assert client.calls.methods[ADD].started == 1
+
+
+async def test_a_stop_ends_a_waiting_call_there(doors):
+    config = replace(doors.config, service_trusted_ca_file="")
+    async with Server(config, Till()) as server, doors.channel(doors.service, "ann") as channel:
+        await channel.unary(ADD, b"")
+        waiting = asyncio.ensure_future(channel.unary(GET, b"\x08\x01"))
+        await channel.unary(ADD, b"")
+        await server.stop()
+        with pytest.raises(RpcError, match=r"UNAVAILABLE.*stopping"):
+            await waiting
+
+
+async def test_settings_that_would_not_protect_the_cluster_are_refused(doors, tmp_path):
+    def bundle(name, *authorities):
+        (tmp_path / name).write_bytes(b"".join(each.file.read_bytes() for each in authorities))
+        return str(tmp_path / name)
+
+    both = bundle("both.crt", doors.admins, doors.callers)
+    renewed = Authority(tmp_path / "old", "ours"), Authority(tmp_path / "renewed", "ours")
+    for words, changes in [
+        ("separate CA", {"service_trusted_ca_file": both}),
+        ("separate CA", {"trusted_ca_file": both}),
+        ("separate CA", {"peer_trusted_ca_file": both}),
+        ("separate CA", {"service_trusted_ca_file": str(doors.admins.intermediate(tmp_path / "inner").file)}),
+        (
+            "separate CA",
+            {"trusted_ca_file": bundle("a", renewed[0]), "service_trusted_ca_file": bundle("b", renewed[1])},
+        ),
+        ("all with https", {"listen_service_urls": (f"https://{doors.service}", f"http://{doors.service}")}),
+        ("all with https", {"listen_service_urls": ()}),
+        ("separate ports", {"listen_service_urls": doors.config.listen_client_urls}),
+    ]:
+        with pytest.raises(ConfigError, match=words):
+            await Server(replace(doors.config, **changes), Till()).start()
+    with pytest.raises(ConfigError, match="needs a ServiceMachine"):
+        await Server(doors.config).start()
