@@ -11,6 +11,7 @@ import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.integration.deployment.units import skip_without_units
+from tests.integration.services.bank import CLASS, release
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
 from tests.interop.programs import Unavailable, command, wheels
@@ -20,6 +21,7 @@ PAGE = "docs/operate/deploy.md"
 RUNBOOK = "docs/operate/runbook.md"
 UPGRADES = "docs/operate/upgrades.md"
 MACHINE = "## Deploy a state machine"
+SERVICE = "## Deploy a gRPC service"
 SERVERS = "db1", "db2", "db3"
 VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 FIREWALL = """nft -f - <<END
@@ -66,6 +68,22 @@ class Bank(SimpleVersionedMachine):
 
     def load(self, state):
         self.total, self.cluster_version, self.time_ms = map(int, state.split())
+"""
+NAMES_THE_CALLER = {
+    CLASS: f"from paxos_rsm.grpcio import caller_of\n{CLASS}",
+    "Account(name=request.name": "Account(name=caller_of(context)",
+}
+DEPOSIT = """
+import grpc, pathlib, sys, bank_pb2, bank_pb2_grpc
+
+address, user = sys.argv[1:]
+files = (pathlib.Path("paxos", each).read_bytes() for each in ("certs/ca.crt", f"{user}.key", f"{user}.crt"))
+with grpc.secure_channel(address, grpc.ssl_channel_credentials(*files)) as channel:
+    try:
+        account = bank_pb2_grpc.BankStub(channel).Deposit(bank_pb2.DepositRequest(cents=1), timeout=60)
+        print(account.name, account.cents)
+    except grpc.RpcError as error:
+        print(error.code().name)
 """
 
 
@@ -257,7 +275,7 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
     install, _, servers, start, _, backups, monitoring, _, _, roll_out, _, set_up = (
-        each.text for each in blocks(PAGE)
+        each.text for each in blocks(PAGE, end=SERVICE)
     )
     copy, show, save = (each.text for each in blocks(RUNBOOK, "## Replay the log", "## A majority"))
     restore = blocks(RUNBOOK, "## All servers are lost")[0].text.partition("\n")[2]
@@ -286,6 +304,41 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
     reader.type("backup=repaired.db\n" + re.sub(r"--bump-revision \d+ --mark-compacted", "", restore))
     reader.wait_until_well()
     assert submit(0) == "21 at version 2"
+
+
+@pytest.mark.timeout(900)
+def test_a_callers_certificate_opens_only_the_service_port(computers, tmp_path):
+    def deposit(host, port, user):
+        python = "GRPC_VERBOSITY=NONE PYTHONPATH=$(ls bank-*.whl) /opt/paxos-rsm/bin/python"
+        return reader.type(f"{python} deposit.py {computers.addresses[host]}:{port} {user}").strip()
+
+    reader, project = Reader(computers), tmp_path / "bank"
+    build(ROOT, reader.fourth.path(f"{HOME}/dist"))
+    release(project, NAMES_THE_CALLER)
+    (project / "pyproject.toml").write_text(
+        '[project]\nname = "bank"\nversion = "1.0"\n[tool.hatch.build]\ninclude = ["*.py"]\n'
+    )
+    build(project, reader.fourth.path(HOME))
+    reader.fourth.write(f"{HOME}/deposit.py", DEPOSIT)
+    install, _, servers, start, *_, set_up, add_port = (each.text for each in blocks(PAGE))
+
+    reader.type(install)
+    assert "every caller is an administrator" in reader.type(set_up)
+    for step in (servers, start, add_port):
+        reader.type(step)
+    for host in SERVERS:
+        reader.type(f"sh paxos/{host}/install.sh {host}; ssh {host} systemctl restart paxos-rsm")
+        reader.type(start.splitlines()[-1])
+        # The peer port is opened too, so that the server refuses the caller, and the firewall does not.
+        computers[host].type("nft add rule inet page input tcp dport '{ 2380, 2382 }' accept")
+
+    for cents, host in enumerate(SERVERS, 1):
+        assert deposit(host, 2382, "callers/ann") == f"ann {cents}"
+        assert deposit(host, 2379, "callers/ann") == deposit(host, 2380, "callers/ann") == "UNAVAILABLE"
+    # Both ports answer the right certificate. The client port names no caller, and the peer port has no bank.
+    assert deposit("db1", 2379, "certs/root") == "UNAUTHENTICATED"
+    assert deposit("db1", 2380, "certs/db2") == "UNIMPLEMENTED"
+    assert deposit("db1", 2382, "certs/root") == "UNAVAILABLE"
 
 
 def build(project, folder):
