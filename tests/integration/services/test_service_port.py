@@ -20,6 +20,7 @@ from paxos_rsm.testing import PortHolder
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError
 from tests.integration.waiting import TIMEOUT_S
+from tests.stage import until
 from tests.support import feed  # noqa: F401 (a proto of this process that the server does not serve)
 from tests.support.certificates import Authority
 from tests.support.till import ADD, GET, Entry, Till
@@ -137,7 +138,7 @@ async def test_reflection_describes_only_the_served_protos(doors, server):
         assert not await ask(doors.service, "ann", **hidden)
 
 
-async def test_a_certificate_names_its_caller_only_there_and_opens_no_other_port(doors, server):
+async def test_a_certificate_names_its_caller_only_there_and_opens_no_other_port(doors, server, caplog):
     key = [("idempotency-key", "k")]
     found = [await doors.call(doors.service, name, metadata=key) for name in ("ann", "bob", "ann")]
     assert found == [("ann", 1), ("bob", 2), ("ann", 1)]
@@ -145,6 +146,7 @@ async def test_a_certificate_names_its_caller_only_there_and_opens_no_other_port
     assert await doors.call(doors.peer, "root") == "UNIMPLEMENTED"
     for address, name in ((doors.client, "ann"), (doors.peer, "ann"), (doors.service, "root")):
         assert await doors.call(address, name) == "UNAVAILABLE"
+    await until(lambda: "never trust the callers' CA" in caplog.text)
 
 
 async def test_no_client_can_set_the_caller(doors, server):
@@ -211,6 +213,7 @@ async def test_settings_that_would_not_protect_the_cluster_are_refused(doors, tm
             {"trusted_ca_file": bundle("a", renewed[0]), "service_trusted_ca_file": bundle("b", renewed[1])},
         ),
         ("all with https", {"listen_service_urls": (f"https://{doors.service}", f"http://{doors.service}")}),
+        ("only CAs", {"service_trusted_ca_file": str(doors.admins.client("root").cert_file)}),
         ("all with https", {"listen_service_urls": ()}),
         ("separate ports", {"listen_service_urls": doors.config.listen_client_urls}),
     ]:

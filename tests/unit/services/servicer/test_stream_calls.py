@@ -11,7 +11,7 @@ import pytest
 from paxos_rsm.grpcio import ServiceChannel
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.server_call import ServerCall
-from tests.stage import settle, simulated, staged
+from tests.stage import settle, simulated, staged, until
 from tests.support.feed import READ, Feed, Post, listing, stubs, watching
 
 pytestmark = simulated
@@ -110,6 +110,20 @@ async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_the_pass(read
         assert await asyncio.gather(*(length(read(stage)) for _ in range(3))) == [2500] * 3
         assert order == ["run", "other work"] * 9
         assert 6 * 0.4 <= simulated_loop.time() - began <= 9 * 0.4
+
+
+async def test_an_exception_that_escapes_from_one_run_stops_no_other_stream(simulated_loop):
+    def escaping(feed, context):
+        feed.read = listing
+        raise asyncio.CancelledError
+
+    escaped = []
+    simulated_loop.set_exception_handler(lambda _, context: escaped.append(context["exception"]))
+    async with staged(Feed(escaping, 3)) as stage:
+        failing = asyncio.ensure_future(length(at_port(stage)))
+        await until(lambda: escaped)
+        assert await asyncio.wait_for(length(at_port(stage)), 1) == 3
+        failing.cancel()
 
 
 async def test_a_list_does_not_rerun_the_watches():
