@@ -10,7 +10,7 @@ RESERVED_NAMES = frozenset(
     {"apply", "query", "snapshot", "restore"}
     | {"time_out", "take_timers", "is_armed"}
     | {"forms", "announcements", "versions"}
-    | {"idempotency_usage", "time_streams_by"}
+    | {"idempotency_usage", "time_streams_by", "awaits_own_version"}
 )
 """The server relies on these. A servicer's helper named ``restore``, for example, would silently discard snapshots."""
 
@@ -53,8 +53,10 @@ def check_class(cls: Any, machine: type) -> None:
         raise TypeError("metadata_keys must be a list of lowercase names")
     if not isinstance(cls.fatal_errors, tuple):
         raise TypeError("fatal_errors must be a tuple of exception classes")
-    for name in ("code_version", "idempotency_ms", "idempotency_bytes"):
+    for name in ("code_version", "oldest_compatible_version", "idempotency_ms", "idempotency_bytes"):
         if not isinstance(value := getattr(cls, name), int) or value < 1:
             raise TypeError(f"{name} must be a positive integer")
+    if cls.oldest_compatible_version > cls.code_version:
+        raise TypeError("oldest_compatible_version must be at most code_version")
     if cls.idempotency_bytes > 1 << 30:  # a snapshot has them in one message, which protobuf limits to 2 GiB
         raise TypeError("idempotency_bytes must be at most 1 GiB")
