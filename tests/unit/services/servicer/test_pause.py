@@ -1,0 +1,136 @@
+"""Servers whose service has raised ``oldest_compatible_version``, and new members after a change of the code."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from random import Random
+
+import pytest
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.server.monitoring.reported_pause import describe_pause
+from paxos_rsm.wire.codes import RpcError
+from tests.stage import Stage, joining, simulated, staged, staged_cluster, until
+from tests.support.forms import short_or_long
+from tests.support.tallies import Tally
+from tests.support.till import ADD, GET, Entry, Till
+
+pytestmark = [simulated, pytest.mark.slow]
+
+
+class Doubling(Till):
+    code_version = oldest_compatible_version = 2
+
+    def Add(self, request, context):
+        return super().Add(Entry(cents=2 * request.cents), context)
+
+
+async def call(stage, path, cents=0):
+    try:
+        response = await stage.channel.unary(path, Entry(cents=cents).SerializeToString(), timeout_s=12)
+    except RpcError as error:
+        return f"{error.code.name}: {error.details}"
+    return Entry.FromString(response).cents
+
+
+@asynccontextmanager
+async def stopped_cluster(order=range(3), pause_s=0):
+    """Yields a function that starts a member of a cluster which had 5 cents, and was stopped member by member."""
+    async with staged_cluster(3, Till) as stages, AsyncExitStack() as stack:
+
+        async def start(index, machine):
+            stage = Stage(stages[index].host, stages[index].config, machine)
+            await stage._start()
+            stack.push_async_callback(stage.channel.close)
+            stack.push_async_callback(stage.server.stop, 0)
+            return stage
+
+        assert await call(stages[0], ADD, 5) == 5
+        assert [await call(each, GET) for each in stages] == [5] * 3
+        for index in order:
+            await stages[index].server.stop()
+            await asyncio.sleep(pause_s)
+        yield start
+
+
+@pytest.mark.parametrize("seed", range(short_or_long(3, 12)))
+async def test_a_full_stop_works_in_any_order_and_at_any_pace(seed):
+    rnd, started = Random(seed), []
+    async with stopped_cluster(rnd.sample(range(3), 3), rnd.choice([0, 0.1, 3, 30])) as start:
+        for index in rnd.sample(range(3), 3):
+            started.append(await start(index, Doubling()))
+            await asyncio.sleep(rnd.choice([0, 0.1, 3, 70]))
+        await until(lambda: all(each.machine.cluster_version == 2 for each in started))
+        assert [await call(each, ADD, 1) for each in started] == [7, 9, 11]
+
+
+@pytest.mark.parametrize("way_on", ["upgrade", "removal"])
+async def test_commands_wait_for_the_last_member_and_the_cluster_names_it(way_on):
+    async with stopped_cluster() as start:
+        first, second = [await start(index, Doubling()) for index in (0, 1)]
+        first.machine.then = lambda context: first.machine.time_ms
+        assert await call(second, GET) == 5
+        for refusal in (await call(first, GET), await call(second, ADD, 1)):
+            assert refusal.startswith("UNAVAILABLE")
+            assert "code_version" in refusal
+        async with first.client(timeout_s=30) as client:
+            (problem,) = [each for each in (await client.overview()).problems if "commands wait" in each.text]
+            assert problem.text.endswith("Missing: n3")
+            assert describe_pause([await first.call("Admin/Status")]).endswith("n2, n3")
+            if way_on == "upgrade":
+                await start(2, Doubling())
+            else:
+                await client.member_remove("n3")
+            await until(lambda: second.machine.cluster_version == 2)
+            assert await call(second, ADD, 1) == 7
+            assert not describe_pause([await second.call("Admin/Status")])
+
+
+async def test_a_paused_leader_logs_no_command_of_old_code_and_can_go_back():
+    async with stopped_cluster() as start:
+        new, old = await start(0, Doubling()), await start(1, Till())
+        old.node.start_election = lambda: None
+        assert "DEADLINE_EXCEEDED" in await call(old, ADD, 100)
+        await new.server.stop()
+        await new.server.wait()
+        back = await start(0, Till())
+        await until(lambda: back.replica.has_caught_up)
+        assert await call(back, ADD, 1) == 6
+
+
+async def test_a_paused_follower_stops_under_a_leader_with_old_code_and_can_go_back():
+    async with stopped_cluster() as start:
+        old = [await start(index, Till()) for index in (0, 1)]
+        assert await call(old[0], ADD, 1) == 6
+        new = await start(2, Doubling())
+        assert await call(old[0], ADD, 1) == 7
+        with pytest.raises(MachineFailed, match="earlier code"):
+            await new.server.wait()
+        await new.server.stop(0)
+        new.host.files.remove("/data/machine")
+        assert await call(await start(2, Till()), GET, 7) == 7
+
+
+@pytest.mark.parametrize(
+    ("cls", "command"), [(Till, b"\xaa\x06\x0e/till.Till/Add\xb2\x06\x02\x08\x01"), (Tally, b"1")]
+)
+async def test_a_new_member_reruns_no_command_from_before_a_restart(cls, command):
+    executed = []
+
+    def spy(machine):
+        apply = machine.apply
+        vars(machine)["apply"] = lambda *arguments: (executed.append(arguments), apply(*arguments))[1]
+        return machine
+
+    async with staged(cls()) as old:
+        await old.server.submit(command)
+        await old.server.stop()
+        first = Stage(old.host, old.config, cls())
+        await first._start()
+        await until(lambda: first.replica.has_caught_up)
+        async with joining(first, machine=spy(cls())) as second:
+            assert (executed, first.node.compacted_through) == ([], 0)
+            await second.server.submit(command)
+            assert len(executed) == 1
+            await first.server.query(b"")
+            assert second.machine.digest() == first.machine.digest()
+        await first._stop()
