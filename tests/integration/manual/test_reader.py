@@ -55,7 +55,8 @@ def test_the_tutorial_ends_with_a_state_machine_and_the_guide_starts_over(reader
 def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     page = "docs/build/sqlite.md"
     reader.read(page, end="## Start")
-    script, starts, filling, upgrade, expiring = blocks(page, begin="## Start", end="## Backups")
+    script, starts, filling = blocks(page, begin="## Start", end="## Backups")
+    upgrade, expiring = blocks("docs/build/changing-code.md", begin="## Upgrade a raw")
 
     def wait_for_all():
         for port in range(reader.port, reader.port + 6, 2):

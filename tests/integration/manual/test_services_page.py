@@ -1,15 +1,13 @@
 """Follows the guides on gRPC services. tests/interop/test_replicated_service.py runs the Node.js client."""
 
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
-from tests.integration.services.bank import NEW_FIELD, balance, copy_example, deposit, edited
-from tests.integration.waiting import eventually
-from tests.manual import ROOT, all_blocks, blocks
+from tests.integration.services.bank import NEW_FIELD, copy_example, edited
+from tests.manual import ROOT, all_blocks
 from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
@@ -18,7 +16,7 @@ PAGE = "docs/build/grpc-services.md"
 
 
 @pytest.mark.timeout(300)
-def test_from_the_proto_to_an_upgrade(tmp_path):
+def test_from_the_proto_to_a_refused_change(tmp_path):
     copy_example(tmp_path)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(PAGE, end="## Retry")
@@ -28,18 +26,6 @@ def test_from_the_proto_to_an_upgrade(tmp_path):
         reader.read(PAGE, begin="## Rules", end="## Deploy")
         assert "2 passed" in reader.printed
 
-        [diff] = blocks(PAGE, begin="## Deploy")
-        old, new = (
-            "".join(line[1:] for line in diff.text.splitlines(True) if line[0] in marks)
-            for marks in (" -", " +")
-        )
-        (tmp_path / "bank.py").write_text(edited("bank.py", {old: new}))
-        reader.start_cluster("paxos-rsm cluster --machine bank:Bank")
-        server = SimpleNamespace(endpoint=f"127.0.0.1:{reader.port}")
-        eventually(lambda: deposit(server, name="") == "INVALID_ARGUMENT", "version 2")
-        assert balance(server, "bob") == 30
-
-        reader.stop_cluster()
         (tmp_path / "bank.proto").write_text(edited("bank.proto", NEW_FIELD))
         generate(tmp_path)
         _, refusal = reader.run(f"paxos-rsm cluster --machine bank:Bank --base-port {reader.port}")

@@ -1,0 +1,129 @@
+"""Takes the bank through the versions of its page. test_reader.py runs the page's upgrade of a raw state machine."""
+
+import json
+import re
+import signal
+from contextlib import closing
+
+import pytest
+
+from paxos_rsm import Client
+from paxos_rsm.testing import PortHolder
+from tests.integration.manual.reader import Reader
+from tests.integration.services.bank import FILES, copy_example
+from tests.integration.terminal import typed
+from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.manual import ROOT, all_blocks, blocks
+
+pytestmark = pytest.mark.manual
+
+PAGE = "docs/build/changing-code.md"
+ALL_BLOCKS = all_blocks((ROOT / PAGE).read_text("utf-8"))
+
+
+class Operator(Reader):
+    """Edits the bank, and stops and starts its three members."""
+
+    def __init__(self, folder, port):
+        super().__init__(folder, port)
+        copy_example(folder)
+        script, program, self.generating, starts, self.first_calls = ALL_BLOCKS[:5]
+        for each in (script, program):
+            (folder / each.file).write_text(self.here(each.text))
+        self.lines = {line.split()[2]: line for line in typed(self.here(starts.text))}
+        self.members = {}
+
+    def edit(self, *diffs):
+        """Applies each diff to the file that has its old lines, and generates the modules."""
+        for diff in diffs:
+            old, new = (
+                "".join(line[1:] for line in diff.text.splitlines(True) if line[0] in marks)
+                for marks in (" -", " +")
+            )
+            [file] = [self.folder / name for name in FILES if old in (self.folder / name).read_text()]
+            file.write_text(file.read_text().replace(old, new))
+        self.shell(self.generating.text)
+
+    def start_members(self, *names):
+        for name in names:
+            self.members[name], _ = self.start(f"exec {self.lines[name]}")
+
+    def stop_members(self, *names):
+        for name in names:
+            self.members[name].send_signal(signal.SIGINT)
+        assert [self.members[name].wait() for name in names] == [0] * len(names)
+
+    def wait_for_members(self):
+        """Asks from this process, because polling with the command line would slow the members' start."""
+        for port in range(self.port, self.port + 6, 2):
+            with Client(f"127.0.0.1:{port}", timeout_s=TIMEOUT_S) as client:
+                client.query(b"")
+
+    def wait_for_text(self, text):
+        eventually(lambda: text in self.run("paxos-rsm status")[1], f"status with {text!r}")
+
+    def has_equal_states(self):
+        members = json.loads(self.type("paxos-rsm status --digest -w json 2>/dev/null"))
+        return len({(each["applied_slot"], each["digest"]) for each in members}) == 1
+
+    def upgrade(self, *names):
+        for name in names:
+            self.stop_members(name)
+            self.start_members(name)
+            self.wait_for_members()
+
+    def check(self, calls):
+        printed = self.type("exec 2>/dev/null", *typed(calls.text))  # the client may warn that it reconnects
+        assert printed == re.sub(r"(?m)^\$ .*\n", "", calls.text)
+
+
+@pytest.mark.timeout(600)
+def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
+    with PortHolder() as holder, closing(Operator(tmp_path, holder.take_row(6)[0])) as bank:
+        everyone = list(bank.lines)
+        bank.edit()
+        bank.start_members(*everyone)
+        bank.wait_for_members()
+        bank.check(bank.first_calls)
+
+        *fix, refused = blocks(PAGE, begin="## Fix a command", end="## Remove a field")
+        bank.edit(*fix)
+        bank.upgrade("n1", "n2")
+        assert "cents: 10\n" in bank.type(*typed(refused.text))
+        bank.upgrade("n3")
+        bank.wait_for_text("Cluster version: 2")
+        bank.check(refused)
+
+        retiring, dropped, *deleting, paid = blocks(PAGE, begin="## Remove a field", end="## Change anything")
+        for version, diffs, calls in ((3, [retiring], dropped), (4, deleting, paid)):
+            bank.edit(*diffs)
+            bank.upgrade(*everyone)
+            bank.wait_for_text(f"Cluster version: {version}")
+            bank.check(calls)
+
+        *changes, calls = blocks(PAGE, begin="## Change anything", end="## Upgrade a raw")
+        eventually(bank.has_equal_states, "equal states")
+        bank.stop_members(*everyone)
+        earlier = {name: (tmp_path / name).read_text() for name in FILES}
+        bank.edit(*changes)
+        bank.start_members("n1", "n2")
+        [warning] = [each.text.strip() for each in ALL_BLOCKS if each.language == "text"]
+        bank.wait_for_text(warning)
+        assert warning in " ".join(bank.run("paxos-rsm doctor")[1].split())
+        assert "cents: 50" in bank.type("""python call.py GetAccount '{"name": "bob"}'""")
+
+        bank.stop_members("n1", "n2")  # goes back during the pause
+        for name, text in earlier.items():
+            (tmp_path / name).write_text(text)
+        bank.edit()
+        bank.start_members(*everyone)
+        bank.wait_for_members()
+        assert "cents: 1" in bank.type("""python call.py Deposit '{"name": " ", "cents": 1}'""")
+
+        eventually(bank.has_equal_states, "equal states")
+        bank.stop_members(*everyone)
+        bank.edit(*changes)
+        bank.start_members(*everyone)
+        bank.wait_for_members()
+        bank.check(calls)
+        eventually(bank.has_equal_states, "equal states")
