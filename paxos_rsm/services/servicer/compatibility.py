@@ -40,11 +40,11 @@ def _counterpart(
 
 def _reads_alike(field: Descriptor, other: Descriptor) -> bool:
     """Whether ``other`` gives the same value as ``field`` for each message that the proto of ``field`` writes."""
-    known_numbers = {each.number for each in field.containing_type.fields}
+    shared = {*field.containing_type.fields_by_number} & {*other.containing_type.fields_by_number}
     return (
         _type_of(field) == _type_of(other)
         and (other.has_presence or not field.has_presence)
-        and _oneof_numbers(field) == _oneof_numbers(other) & known_numbers
+        and _oneof_numbers(field) & shared == _oneof_numbers(other) & shared
     )
 
 

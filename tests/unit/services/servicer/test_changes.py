@@ -109,7 +109,7 @@ def test_retiring_and_its_reversal_need_a_new_version():
         ({"retired_names": ["M.a"]}, "'M.a'"),
         ({"retired_names": ["p.M"]}, "'p.M'"),
         ({"retired_names": "p.M.a"}, "must list"),
-        ({"retired_names": ["p.Colour.RED"]}, "zero"),
+        ({"retired_names": ["p.Colour.RED"]}, "zero.*oldest_compatible_version"),
         ({"oldest_compatible_version": 2}, "at most code_version"),
         ({"oldest_compatible_version": "1"}, "positive integer"),
     ],
@@ -117,6 +117,20 @@ def test_retiring_and_its_reversal_need_a_new_version():
 def test_the_constructor_names_a_mistake(attributes, word):
     with pytest.raises(TypeError, match=word):
         ledger(**attributes)
+
+
+def test_a_refusal_names_only_what_has_changed_even_if_the_dump_does_not_load():
+    changed = ledger(PROTO.replace("int32 d = 4;", ""), 2, breaks=[])
+    with pytest.raises(MachineFailed, match=r"uses p\.M\.d, which"):
+        restored(changed, noticed(ledger()))
+
+
+def test_the_implicit_default_of_a_closed_enum_cannot_be_retired():
+    proto = 'syntax = "proto2"; service Echo {rpc Call(M) returns (M);} enum K {A = 1; B = 2;}'
+    proto += "message M {optional K k = 1;}"
+    ledger(proto, retired_names=["K.B"], unordered_maps=[])
+    with pytest.raises(TypeError, match=r"M\.k.*oldest_compatible_version"):
+        ledger(proto, retired_names=["K.A"], unordered_maps=[])
 
 
 class InEuros(Till):

@@ -33,9 +33,9 @@ async def call(stage, path, cents=0):
 
 
 @asynccontextmanager
-async def stopped_cluster(order=range(3), pause_s=0):
+async def stopped_cluster(order=range(3), pause_s=0, machine_class=Till):
     """Yields a function that starts a member of a cluster which had 5 cents, and was stopped member by member."""
-    async with staged_cluster(3, Till) as stages, AsyncExitStack() as stack:
+    async with staged_cluster(3, machine_class) as stages, AsyncExitStack() as stack:
 
         async def start(index, machine):
             stage = Stage(stages[index].host, stages[index].config, machine)
@@ -60,6 +60,18 @@ async def test_a_full_stop_works_in_any_order_and_at_any_pace(seed):
             started.append(await start(index, Doubling()))
             await asyncio.sleep(rnd.choice([0, 0.1, 3, 70]))
         await until(lambda: all(each.machine.cluster_version == 2 for each in started))
+        assert [await call(each, ADD, 1) for each in started] == [7, 9, 11]
+
+
+class Ticking(Till):
+    def next_deadline_ms(self):
+        return self.time_ms + 300 if self.cents else None
+
+
+@pytest.mark.parametrize("order", [(0, 1, 2), (1, 2, 0), (2, 0, 1)])
+async def test_the_last_member_to_stop_leaves_no_undecided_deadline_for_the_new_code(order):
+    async with stopped_cluster(order, 3, Ticking) as start:
+        started = [await start(index, Doubling()) for index in reversed(order)]
         assert [await call(each, ADD, 1) for each in started] == [7, 9, 11]
 
 
