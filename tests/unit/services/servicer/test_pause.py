@@ -102,6 +102,7 @@ async def test_a_paused_leader_logs_no_command_of_old_code_and_can_go_back():
         new, old = await start(0, Doubling()), await start(1, Till())
         old.node.start_election = lambda: None
         assert "DEADLINE_EXCEEDED" in await call(old, ADD, 100)
+        assert "older code" in describe_pause([await each.call("Admin/Status") for each in (new, old)])
         await new.server.stop()
         await new.server.wait()
         back = await start(0, Till())
