@@ -33,7 +33,7 @@ FIELDS = {
     ),
     "NodeCore": Fields(
         "me log configurations",
-        constant="now settings rtts random out restored clock_us predecessor doublings",
+        constant="now settings rtts random out withholds_beginning clock_us predecessor doublings",
         unused="_others _others_of",
     ),
     "SlotLog": Fields(
