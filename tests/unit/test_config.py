@@ -45,6 +45,8 @@ def test_every_option_can_be_set_from_every_source(tmp_path):
         "advertise_client_urls": ("http://127.0.0.1:3",),
         "listen_peer_urls": ("http://127.0.0.1:4",),
         "listen_http_urls": ("http://127.0.0.1:5",),
+        "listen_service_urls": ("https://127.0.0.1:7",),
+        "service_trusted_ca_file": "callers.crt",
         "cors": ("https://console.example", "http://[::1]:8080"),
         "listen_metrics_urls": ("http://127.0.0.1:6",),
         "host_whitelist": ("console.example", "::1"),
