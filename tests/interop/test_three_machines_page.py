@@ -329,7 +329,7 @@ def test_a_callers_certificate_opens_only_the_service_port(computers, tmp_path):
     for host in SERVERS:
         reader.type(f"sh paxos/{host}/install.sh {host}; ssh {host} systemctl restart paxos-rsm")
         reader.type(start.splitlines()[-1])
-        # The peer port is opened too, so that the server refuses the caller, and the firewall does not.
+        # Open the peer port too, so that the refusal comes from the server and not from the firewall.
         computers[host].type("nft add rule inet page input tcp dport '{ 2380, 2382 }' accept")
 
     for cents, host in enumerate(SERVERS, 1):
