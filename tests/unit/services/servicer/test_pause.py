@@ -63,6 +63,21 @@ async def test_a_full_stop_works_in_any_order_and_at_any_pace(seed):
         assert [await call(each, ADD, 1) for each in started] == [7, 9, 11]
 
 
+@pytest.mark.parametrize("caller", range(3))
+async def test_an_idle_service_logs_its_keepalives_without_the_time(caller):
+    async with staged_cluster(3, Till) as stages:
+        assert await call(stages[caller], ADD, 5) == 5
+        await asyncio.sleep(5)
+        leader = next(each for each in stages if each.node.leadership)
+        time_ms, state = leader.machine.time_ms, leader.loop.replica.machine
+        slot = state.applied_slot
+        await asyncio.sleep(60)
+        assert state.applied_slot > slot
+        assert leader.machine.time_ms == time_ms
+        assert await call(stages[caller], ADD, 1) == 6
+        assert stages[caller].machine.time_ms > time_ms + 60_000
+
+
 class Ticking(Till):
     def next_deadline_ms(self):
         return self.time_ms + 300 if self.cents else None
