@@ -4,18 +4,20 @@ import asyncio
 import errno
 import logging
 import socket
+from contextlib import suppress
 
 import pytest
 from h2.connection import H2Connection
 from h2.events import DataReceived, PingReceived, StreamEnded
 
-from paxos_rsm.config import ServerConfig
+from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free
 from paxos_rsm.util.os import resources
 from paxos_rsm.wire.server_call import RpcMethod
+from tests.stage import simulated
 from tests.support.network import refuse_binds, unknown_names
 
 
@@ -132,5 +134,32 @@ async def test_a_client_learns_the_limit_of_streams_and_gets_pings(port):
         ):
             assert not reader.at_eof()
     assert client.remote_settings.max_concurrent_streams == 7
+    writer.close()
+    await server.stop(0)
+
+
+@simulated
+@pytest.mark.parametrize(
+    ("flags", "has_call", "kept_s"),
+    [({}, False, 100), ({}, True, 15), ({"keepalive_timeout_ms": "5s"}, False, 15)],
+    ids=["default", "with a call", "explicit default"],
+)
+async def test_only_a_client_without_calls_may_pause(flags, has_call, kept_s, monkeypatch):
+    monkeypatch.setattr(listening, "PAUSE_S", 100)
+    monkeypatch.setattr(listening, "highest_for_clients", lambda: 2**31)
+    loop, config = asyncio.get_running_loop(), load_config(flags, {})
+    server = client_server(config, ECHO)
+    await server.start()
+    client = H2Connection()
+    client.initiate_connection()
+    if has_call:
+        headers = {":method": "POST", ":scheme": "http", ":authority": "x", ":path": next(iter(ECHO))}
+        client.send_headers(1, [*headers.items(), ("content-type", "application/grpc")])
+    reader, writer = await asyncio.open_connection("127.0.0.1", 2379)
+    writer.write(client.data_to_send())
+    began = loop.time()
+    with suppress(ConnectionError):
+        await reader.read()
+    assert loop.time() - began == pytest.approx(kept_s, abs=10)
     writer.close()
     await server.stop(0)
