@@ -30,6 +30,7 @@ from tests.campaigns.programs.identities import identities
 from tests.campaigns.programs.leases import leases
 from tests.campaigns.programs.locks import elections, locks
 from tests.campaigns.programs.long_leases import long_leases
+from tests.campaigns.programs.narrow_link import narrow_link
 from tests.campaigns.programs.object_events import events
 from tests.campaigns.programs.object_leases import object_leases
 from tests.campaigns.programs.object_time import object_time
@@ -52,7 +53,7 @@ PROGRAMS = {
         *(store, members, gateway, watches, events, leases, object_leases, locks, elections, identities),
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
-        *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock),
+        *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
         *(barriers, groups, updates, views),
         *(
             examples.cashier,

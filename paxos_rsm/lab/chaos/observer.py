@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.client.transport.calls import ask_one
-from paxos_rsm.client.transport.endpoints import open_channel
+from paxos_rsm.client.transport.connections import open_channel
 from paxos_rsm.lab.chaos.recorder import RunRecorder
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.codes import RpcError

@@ -1,7 +1,8 @@
 """The users of a trial. Only the operator is root."""
 
+from paxos_rsm.client.transport.connections import open_channel
 from paxos_rsm.client.transport.credentials import Credentials
-from paxos_rsm.client.transport.endpoints import Endpoint, open_channel
+from paxos_rsm.client.transport.endpoints import Endpoint
 from tests.integration.raw import path_of, request_of
 from tests.integration.waiting import TIMEOUT_S
 

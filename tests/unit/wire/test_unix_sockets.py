@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.client.transport.endpoints import open_channel, parse_endpoints
+from paxos_rsm.client.transport.connections import open_channel
+from paxos_rsm.client.transport.endpoints import parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.listening import client_server, require_free

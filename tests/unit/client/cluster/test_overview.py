@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client import Problem
 from paxos_rsm.client.cluster.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
-from paxos_rsm.client.transport.endpoints import EndpointRing
+from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import Unavailable
 
 MEMBERS = [
@@ -73,5 +73,6 @@ async def test_the_overview_of_a_cut_off_server_is_used_only_if_no_other_answers
                 raise answer
             return answer
 
-        ring = EndpointRing(["127.0.0.1:1", "127.0.0.1:2"])
-        assert (await ask_overview(SimpleNamespace(ask=ask, ring=ring), (), None, 5)).asked == expected
+        calls = Calls(["127.0.0.1:1", "127.0.0.1:2"])
+        calls.ask = ask
+        assert (await ask_overview(calls, (), None, 5)).asked == expected

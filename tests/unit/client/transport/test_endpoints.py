@@ -10,12 +10,12 @@ from copy import deepcopy
 import pytest
 
 from paxos_rsm.client.transport import endpoints
+from paxos_rsm.client.transport.connections import open_channel
 from paxos_rsm.client.transport.endpoints import (
     Endpoint,
     EndpointRing,
     advertised,
     endpoints_of_members,
-    open_channel,
     parse_endpoints,
 )
 from paxos_rsm.errors import InvalidArgument
@@ -62,7 +62,7 @@ def test_the_scheme_decides_which_endpoints_use_tls():
 
     channels = list(map(open_channel, found))
     assert [each.target for each in channels] == ["a:1", "b:1", "[::1]:1"]
-    assert [each.options.tls for each in channels] == [context, None, context]
+    assert [each._connection.channel.options.tls for each in channels] == [context, None, context]
 
     (system,) = parse_endpoints("https://a:1")
     assert system.tls.verify_mode == ssl.CERT_REQUIRED
