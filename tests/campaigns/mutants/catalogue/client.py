@@ -4,6 +4,27 @@ from tests.campaigns.mutants.mutant import Mutant
 
 CLIENT = (
     Mutant(
+        name="renewal-waits-behind-bulk-data",
+        at="client.transport.keep_alive_stream:KeepAliveStream._needs_race",
+        old="now >= self._race_at",
+        new="False",
+        rule="a client's own traffic does not end its lease",
+        why="a renewal stays on a connection that an upload or a watch has filled",
+        program="narrow_link",
+    ),
+    Mutant(
+        name="failed-connection-is-joined-again",
+        at="client.transport.stream:ServerStream._run_stream",
+        old="channel.failed()",
+        new="pass",
+        rule="a stream can leave its server",
+        why="a stream returns to the server that it has left, because another stream is still connected to it",
+        tests=(
+            "tests/unit/client/transport/test_login_connections.py"
+            "::test_a_stream_that_leaves_a_server_does_not_return_to_that_of_the_others",
+        ),
+    ),
+    Mutant(
         name="refused-commands-return-reversed",
         at="client.transport.window:Window.results",
         old="reversed(again)",
