@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from paxos_rsm import InvalidArgument
 from paxos_rsm.client.transport.connections import ConnectionPool
 from paxos_rsm.lab.engine.loop import here
 from tests.stage import simulated, staged
@@ -125,6 +126,39 @@ def test_a_client_with_tls_makes_a_handshake_only_with_a_much_nearer_server():
             await kv.put("k")
             await anext(watch)
         assert len(handshakes) == 2
+
+    play(story)
+
+
+@pytest.mark.slow
+def test_a_client_with_tls_returns_to_its_nearest_server_from_one_that_it_has_skipped():
+    async def story(world):
+        cluster = await world.cluster(tls=True)
+        near, *far = cluster
+        set_rtts(world, here().machine, {near: 0.01} | dict.fromkeys(far, 0.1))
+        clients = (cluster.client(timeout_s=30) for _ in range(99))
+        async with next(kv for kv in clients if server_of(cluster, kv._session) is near) as kv:
+            await kv.put("k")
+            await world.sleep(5)
+            near.kill()
+            await kv.put("k")
+            assert server_of(cluster, kv._session) is not near
+            near.start()
+            await until(world, lambda: server_of(cluster, kv._session) is near, 15)
+
+    play(story)
+
+
+@pytest.mark.slow
+def test_a_single_slow_server_gets_a_change_of_the_members_only_once():
+    async def story(world):
+        cluster = await world.cluster(1)
+        async with cluster.client(timeout_s=30) as kv:
+            await kv.put("k")
+            cluster["n1"].freeze()
+            asyncio.get_running_loop().call_later(1.5, cluster["n1"].thaw)
+            with pytest.raises(InvalidArgument, match="not found"):
+                await kv.member_remove(12345)
 
     play(story)
 
