@@ -55,8 +55,10 @@ class BrokenMutant(Exception):
     """The planted code cannot run."""
 
 
-MISTAKES = re.compile(r"\b(NameError|ImportError|UnboundLocalError|AttributeError: (?!'NoneType'))")
-"""Errors of planted code that uses names which do not exist. No check of the simulator raises them."""
+MISTAKES = re.compile(
+    r"\b(NameError|ImportError|UnboundLocalError|AttributeError: (?!'NoneType')|a scenario has no parameter)"
+)
+"""Errors of planted code or a world that uses names which do not exist. No check of the simulator raises them."""
 
 
 def checked(failure):

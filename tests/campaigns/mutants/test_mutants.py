@@ -48,6 +48,7 @@ def test_each_applies_and_uses_only_names_that_exist():
     [
         "n2 stopped: NameError: name '_Session' is not defined",
         "AttributeError: 'Node' object has no attribute 'x'",
+        "ConfigError: a scenario has no parameter 'x'",
     ],
 )
 def test_a_bug_that_cannot_run_is_an_error_and_no_find(failure):

@@ -10,6 +10,7 @@ STATES = (
         new="message.first < 1",
         rule="rule 7",
         why="a new member of a cluster that was founded from a backup gets the log, but not the backup's state",
+        world=(("restored", True), ("change", 0.1), ("snapshot", 0.0)),
     ),
     Mutant(
         name="restored-state-put-in-once-only",
