@@ -9,7 +9,7 @@ from paxos_rsm import InvalidArgument
 from paxos_rsm.client.transport.connections import ConnectionPool
 from paxos_rsm.lab.engine.loop import here
 from tests.stage import simulated, staged
-from tests.unit.client.transport.test_survey import server_of, set_rtts, until
+from tests.unit.client.transport.distances import server_of, set_rtts, until
 from tests.unit.lab.world.worlds import play
 
 
