@@ -148,7 +148,7 @@ class FleetRun:
             )
             self._workers.append(worker)
         await self._counts()
-        await asyncio.sleep(TTL_S / 2)  # the first renewal opens a connection
+        await asyncio.sleep(TTL_S / 2)  # the first renewal opens a stream, or with older clients a connection
         return f"took {time.monotonic() - began:.0f} s; TLS group: {group}"
 
     async def _counts(self) -> tuple[int, int, int]:
