@@ -22,11 +22,11 @@ STATUS_LOGIN_SHARE = 0.8
 
 
 class ConnectionPool:
-    """Owns the connections of one client in one process. A caller that must not share uses a new pool.
+    """Owns the connections of one client in one process. For a separate connection, create another pool.
 
     Invariants:
 
-    - A connection is open exactly as long as it has users. Each handle is one, and so is each running login.
+    - A connection is open exactly as long as a handle or a running login uses it.
     - The pool lists the connections that accept new users. A *retired* one has left the list, and never returns.
     - A failure retires a connection, but ends no other user's call. Their traffic may have caused the failure, so each
       user judges the server by its own requests.
