@@ -1,6 +1,6 @@
 """Compares paxos_rsm with etcd and ZooKeeper on this machine, and prints a Markdown table.
 
-    make bench-peers ETCD=path                          # about nine minutes; writes the main rows into the manual
+    make bench-peers ETCD=path                          # about 13 minutes; writes the main rows into the manual
     python -m benchmarks.peers --only locks --rounds 1
     python -m benchmarks.peers --beside ../earlier      # adds a column for another checkout
 
@@ -20,13 +20,14 @@ from shutil import which
 
 import paxos_rsm
 from benchmarks.peers.checkouts import add_beside
+from benchmarks.peers.go_client import CLIENT, go_rows
 from benchmarks.peers.locks import lock_rows
 from benchmarks.peers.table import SYSTEMS, Row, manual_rows, markdown, with_table
 from benchmarks.peers.unary import call_rows
 from benchmarks.peers.zookeeper import CLASSPATH, zookeeper_version
 from tests.etcd.real_etcd import etcd_path, etcd_version
 
-PARTS = {"locks": lock_rows, "calls": call_rows}
+PARTS = {"locks": lock_rows, "calls": call_rows, "go": go_rows}
 
 
 def missing(parts: list[str]) -> list[str]:
@@ -34,6 +35,8 @@ def missing(parts: list[str]) -> list[str]:
     present = {"apt-get install etcd-server": bool(etcd_path())}
     if "calls" in parts:
         present["apt-get install nghttp2-client"] = bool(which("h2load"))
+    if "go" in parts:
+        present["apt-get install golang-go golang-etcd-server-dev"] = bool(which("go")) and CLIENT.exists()
     if "locks" in parts:
         present["apt-get install zookeeper"] = bool(which("java")) and (
             "ZOOKEEPER_CLASSPATH" in os.environ or os.path.exists(CLASSPATH)

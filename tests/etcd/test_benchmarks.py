@@ -9,7 +9,11 @@ from benchmarks.peers.__main__ import missing
 from benchmarks.peers.table import MANUAL_TITLES
 
 
-@pytest.mark.parametrize(("part", "rows", "systems"), [("calls", 13, 2), ("locks", 20, 3)])
+def part_of(title):
+    return "go" if title.startswith("Go") else "locks" if "lock" in title else "calls"
+
+
+@pytest.mark.parametrize(("part", "rows", "systems"), [("calls", 13, 2), ("go", 40, 2), ("locks", 20, 3)])
 def test_each_row_has_a_figure_for_each_system(part, rows, systems):
     if commands := missing([part]):
         pytest.skip(f"needs: {' && '.join(commands)}")
@@ -17,7 +21,7 @@ def test_each_row_has_a_figure_for_each_system(part, rows, systems):
     printed = subprocess.check_output([sys.executable, "-m", "benchmarks.peers", *options], text=True)
     lines = [line for line in printed.splitlines() if line.startswith("| ")][1:]
     assert [line.count("(") for line in lines] == [systems] * rows  # each figure has one parenthesis
-    in_manual = {title for title in MANUAL_TITLES if ("lock" in title) == (part == "locks")}
+    in_manual = {title for title in MANUAL_TITLES if part_of(title) == part}
     assert in_manual <= {line.split("|")[1].strip() for line in lines}
 
 

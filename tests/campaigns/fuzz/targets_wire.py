@@ -8,12 +8,12 @@ import asyncio
 import zlib
 from dataclasses import replace
 
-from hpack import Decoder, Encoder, HPACKError
+from hpack import Encoder
 
 from paxos_rsm.core.paxos.types import join_frames, split_frames
 from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError
-from paxos_rsm.wire.header_blocks import HeaderDecoder, HeaderError, _field
+from paxos_rsm.wire.header_blocks import HeaderError
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import PREFACE, ErrorCode, frame
 from paxos_rsm.wire.http2_streams import Stream
@@ -25,6 +25,7 @@ from paxos_rsm.wire.metadata import decode_metadata, decode_timeout
 from paxos_rsm.wire.rpc_stream import prefixed
 from paxos_rsm.wire.server_call import ServerCalls
 from tests.campaigns.fuzz.target import Answered, Target, require, run
+from tests.unit.wire.header_model import ComparedDecoder, similar_blocks
 from tests.unit.wire.helpers import SERVICE, frames
 
 LIMITS = Limits(
@@ -236,6 +237,8 @@ def _however_cut(take):
 
 
 def _make_blocks(rng):
+    if rng.random() < 0.6:
+        return None, join_frames(similar_blocks(rng, rng.randint(3, 8)))
     encoder = Encoder()
     if rng.random() < 0.5:
         encoder.header_table_size = 0
@@ -243,19 +246,9 @@ def _make_blocks(rng):
 
 
 def _decode_blocks(data):
-    """Decodes header blocks with and without our cache. The results must be equal."""
-    decoder, plain = HeaderDecoder(LIMITS.header_list_bytes_max), Decoder(LIMITS.header_list_bytes_max)
+    decoder = ComparedDecoder(LIMITS.header_list_bytes_max, require)
     for block in split_frames(data):
-        try:
-            expected = [_field(bytes(name), bytes(value)) for name, value in plain.decode(block, raw=True)]
-        except (HPACKError, IndexError, ValueError):
-            expected = None
-        try:
-            head = decoder.decode(block)
-        except HeaderError as error:
-            require(expected is None or "too often" in str(error), "a good block is refused")
-            raise
-        require(list(head.fields) == expected, f"{head.fields} is not {expected}")
+        head = decoder.decode(block)
         if not head.malformed:
             decode_metadata(head.fields)
             decode_timeout(head.get(b"grpc-timeout") or b"1S")

@@ -1,7 +1,12 @@
-import pytest
-from hpack import Encoder
+from contextlib import suppress
+from random import Random
 
-from paxos_rsm.wire.header_blocks import HeaderDecoder, HeaderError, encode_fields
+import pytest
+from hpack import Decoder, Encoder, HPACKError, huffman_table
+
+from paxos_rsm.wire.header_blocks import MEMO_BYTES_MAX, HeaderDecoder, HeaderError, encode_fields
+from paxos_rsm.wire.huffman import decode_huffman
+from tests.unit.wire.header_model import ComparedDecoder, damaged, similar_blocks
 
 REQUEST = [
     (b":method", b"POST"),
@@ -55,3 +60,51 @@ def test_a_block_changes_the_size_of_the_table_at_most_twice(update):
     assert HeaderDecoder(1000).decode(update * 2 + encode_fields(REQUEST)).fields == tuple(REQUEST)
     with pytest.raises(HeaderError, match="too often"):
         HeaderDecoder(1000).decode(update * 3 + encode_fields(REQUEST))
+
+
+def require(holds, message):
+    assert holds, message
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_shortcut_gives_the_fields_and_refusals_of_the_library(seed):
+    rng = Random(seed)
+    for _ in range(150):
+        decoder = ComparedDecoder(rng.choice((600, 4096, 4096)), require)
+        with suppress(HeaderError):  # it ends the connection
+            for block in similar_blocks(rng, 20):
+                decoder.decode(damaged(rng, block) if rng.random() < 0.1 else block)
+
+
+def test_huffman_strings_decode_as_in_the_library():
+    def outcome(decode, encoded):
+        try:
+            return decode(encoded)
+        except HPACKError:
+            return None
+
+    rng, encode = Random(1), Encoder().huffman_coder.encode
+    texts = [bytes([byte]) + b"0" * count for byte in range(256) for count in range(8)]
+    texts += [bytes(rng.choices(range(32, 127), k=rng.randrange(150))) for _ in range(300)]
+    for text in texts:
+        assert decode_huffman(encode(text)) == text
+    strings = [damaged(rng, encode(text)) for text in texts]
+    strings += [bytes([first, last]) for first in range(256) for last in (0, 0x7F, 0xF0, 0xFE, 0xFF)]
+    for encoded in [*strings, *(b"\xff" * count for count in range(6))]:
+        assert outcome(decode_huffman, encoded) == outcome(huffman_table.decode_huffman, encoded), encoded
+
+
+def test_new_trace_ids_need_no_library_and_evict_no_block(monkeypatch):
+    encoder, decoder = Encoder(), HeaderDecoder(1 << 20)
+    encoder.header_table_size = 0
+    decoder.decode(encoder.encode(REQUEST))
+    for _ in range(3):
+        repeated = decoder.decode(block := encoder.encode([*REQUEST, (b"grpc-timeout", b"5S")]))
+    blocks = [encoder.encode([*REQUEST, (b"traceparent", b"%055x" % number)]) for number in range(3000)]
+    assert sum(map(len, blocks)) > MEMO_BYTES_MAX
+    calls, decode = [], Decoder.decode
+    monkeypatch.setattr(Decoder, "decode", lambda *given, raw: calls.append(1) or decode(*given, raw=raw))
+    assert [int(decoder.decode(each).get(b"traceparent"), 16) for each in blocks] == list(range(3000))
+    assert len(calls) < 10  # the name is decoded again whenever the cache of fields is full
+    assert decoder.decode(block) is repeated
+    assert sum(len(encoded) + len(value) for encoded, (_, value) in decoder._fields.items()) <= MEMO_BYTES_MAX
