@@ -5,6 +5,7 @@
     from paxos_rsm import AsyncClient, Client             # to use a cluster
     from paxos_rsm import Server, ServerConfig            # to be a member of one
     from paxos_rsm import SharedServer                    # the same for an application with several processes
+    from paxos_rsm import Position, SimpleMachine         # to write a raw state machine
     from paxos_rsm import Replicated, command, query      # to write a replicated object
 
 Every name is imported when it is first used, so a program that only needs the client never loads the server.
@@ -83,6 +84,7 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
         WatchEvent,
     )
     from paxos_rsm.config import ServerConfig
+    from paxos_rsm.machines.base import Position, SimpleMachine, SimpleTimedMachine, SimpleVersionedMachine
     from paxos_rsm.objects import Events as Events
     from paxos_rsm.objects import Leased as Leased
     from paxos_rsm.objects import Replicated as Replicated
@@ -137,6 +139,7 @@ __all__ = [
     "Overview",
     "PaxosRsmError",
     "PermissionDenied",
+    "Position",
     "PutResult",
     "RangeResult",
     "ReadWriteLock",
@@ -148,6 +151,9 @@ __all__ = [
     "ServerConfig",
     "SessionExpired",
     "SharedServer",
+    "SimpleMachine",
+    "SimpleTimedMachine",
+    "SimpleVersionedMachine",
     "TimeToLive",
     "Tls",
     "TxnBuilder",
@@ -166,6 +172,7 @@ __all__ = [
 
 _OF_OBJECTS = ("Events", "Leased", "Replicated", "command", "query")
 """Names that need an extra. So they are not in ``__all__``: ``from paxos_rsm import *`` works without it."""
+_OF_MACHINES = ("Position", "SimpleMachine", "SimpleTimedMachine", "SimpleVersionedMachine")
 _HOMES = {
     "__version__": "paxos_rsm._version",
     "freeze_support": "paxos_rsm.util.interpreter",
@@ -173,6 +180,7 @@ _HOMES = {
     "ServerConfig": "paxos_rsm.config",
     "SharedServer": "paxos_rsm.shared_server",
     "Tls": "paxos_rsm.util.tls.tls",
+    **dict.fromkeys(_OF_MACHINES, "paxos_rsm.machines.base"),
     **dict.fromkeys(_OF_OBJECTS, "paxos_rsm.objects"),
 }
 """Modules of names that do not come from ``paxos_rsm.client``."""

@@ -1,5 +1,5 @@
-"""Draws an overview of the cluster for a terminal: problems first, then members, figures, locks, objects, what is
-busy, and slow requests.
+"""Draws an overview of the cluster for a terminal: problems first, then members, figures, methods, locks, objects,
+what is busy, and slow requests.
 
 If the terminal has too few lines, each part is cut at its end and says how much is missing. Text from users and servers
 is escaped, so it cannot control the terminal.
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         BusyClient,
         BusyKey,
         ClientName,
+        MethodOverview,
         ObjectOverview,
         Overview,
         Place,
@@ -93,7 +94,14 @@ def draw(
     free_lines -= len(problems)
     rows: list[RenderableType] = [_head(overview, keys), *problems, Text(), _members(console, overview)]
     slow = _slow_requests(overview.servers, slowest_first, keys and "s: sort")
-    for part in (load, queues, _objects(overview.objects), _busiest(overview.servers), slow):
+    for part in (
+        load,
+        _methods(console, overview.methods),
+        queues,
+        _objects(overview.objects),
+        _busiest(overview.servers),
+        slow,
+    ):
         if shown := _shortened(part, free_lines - 1):
             rows += [Text(), *shown]
             free_lines -= len(shown) + 1
@@ -202,6 +210,17 @@ def _usage(overview: "Overview") -> list[Text]:
     if own.old_bytes:
         lines.append(_line(f"{'':<12}{human_bytes(own.old_bytes)} are old versions of keys"))
     return lines
+
+
+def _methods(console: Console, methods: "Sequence[MethodOverview]") -> list[Text]:
+    """Returns a table with one line for each method, the busiest first. A long name loses its beginning."""
+    rows = [("method", "calls", "failed", "calls/s", "p99")] if methods else []
+    for each in sorted(methods, key=lambda each: -each.calls_per_s):
+        counts = f"{each.calls:,}", f"{each.failures:,}"
+        rows.append((_plain(each.name), *counts, _rate(each.calls_per_s), _time(each.p99_us)))
+    width = min(max((len(row[0]) for row in rows), default=0), max(console.width - 42, 10))
+    lines = ("{:<{}}{:>14}{:>10}{:>9}{:>9}".format(name[-width:], width, *rest) for name, *rest in rows)
+    return [_line((line, "" if at else "bold")) for at, line in enumerate(lines)]
 
 
 def _queues(queues: "Sequence[QueueOverview]", more: int) -> list[Text]:

@@ -38,18 +38,26 @@ def _merged_options(directory: Path, wanted: Mapping[str, Any], objects: str | N
     if not any(directory.glob("n[1-9]")) or not (recorded := _recorded_options(directory)):
         return wanted
     old_objects = recorded.pop("object", None)
-    if recorded != wanted or not _names(old_objects) <= _names(objects):
-        options = {name.replace("_", "-"): value for name, value in recorded.items() if value is not None}
-        options |= {"object": old_objects} if old_objects else {}
-        flags = " ".join(
-            f"--{key}" if value is True else f"--{key} {value}" for key, value in options.items()
+    options = {
+        name: recorded.get(name) for name in (*recorded, *wanted) if recorded.get(name) != wanted.get(name)
+    }
+    options |= {} if _names(old_objects) <= _names(objects) else {"object": old_objects}
+    if options:
+        flags = " and ".join(
+            _describe(f"--{name.replace('_', '-')}", value) for name, value in options.items()
         )
-        made = "extended or created" if old_objects else "created"  # a later start may have added the objects
+        made = (
+            "extended or created" if "object" in options else "created"
+        )  # a later start may have added them
         raise Failure(
-            f"{directory} has a cluster that was {made} with {flags}. Use these options, or another --data-dir. "
+            f"{directory} has a cluster that was {made} {flags}. Start it that way, or use another --data-dir. "
             f"{SUGGEST_FRESH}"
         )
     return {**wanted, "object": old_objects} if old_objects else wanted
+
+
+def _describe(flag: str, value: object) -> str:
+    return f"without {flag}" if value is None else f"with {flag}" if value is True else f"with {flag} {value}"
 
 
 def _recorded_options(directory: Path) -> dict[str, Any]:

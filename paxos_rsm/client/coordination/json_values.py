@@ -147,6 +147,16 @@ class JsonCodec:
         return read
 
 
+class TextCodec(JsonCodec):
+    """For a view of ``str``. It also reads plain text, as ``put`` and ``import`` write it."""
+
+    def decode(self, data: bytes) -> Any:
+        try:
+            return super().decode(data)
+        except ValueError:
+            return data.decode()
+
+
 def is_immutable(value: Any) -> bool:
     """Whether a decoded value and all its parts cannot be changed, so that readers may share it."""
     kind = type(value)

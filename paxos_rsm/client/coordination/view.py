@@ -18,7 +18,7 @@ from weakref import WeakKeyDictionary
 
 from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.coordination.follower import Follower
-from paxos_rsm.client.coordination.json_values import JsonCodec, is_immutable
+from paxos_rsm.client.coordination.json_values import JsonCodec, TextCodec, is_immutable
 from paxos_rsm.client.kv.commands import to_bytes
 from paxos_rsm.client.kv.txn import Op
 from paxos_rsm.client.methods.recipe_client import RecipeClient
@@ -224,7 +224,7 @@ class AsyncLiveView(_LiveMapping[T]):
         """``kind`` is the type of the values. ``bytes`` are stored unchanged, and other types as JSON."""
         self._client = RecipeClient(client)
         self._prefix = to_bytes(prefix, "a prefix")
-        self._codec = None if kind is bytes else JsonCodec(kind)
+        self._codec = None if kind is bytes else (TextCodec if kind is str else JsonCodec)(kind)
         super().__init__(Follower(self._client, self._prefix, partial(_view_entry, self._codec)))
 
     def __del__(self) -> None:

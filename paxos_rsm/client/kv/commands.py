@@ -185,7 +185,7 @@ def open_result(raw: bytes, kind: Kind) -> pb.KvResult:
         raise error_of(result.error.code, result.error.message)
     raise ClientError(
         f"the servers answered with {len(raw)} bytes that are not the key-value store's answer to a {kind}: they "
-        "run another state machine; use submit and query for it"
+        "run another state machine; use `paxos-rsm call` for a gRPC service, and otherwise submit and query"
     )
 
 

@@ -5,7 +5,7 @@ import { make, update } from "./dom.js";
 import { showPlots } from "./plots.js";
 import { serversSection } from "./servers.js";
 import { verdict } from "./verdict.js";
-import { count, microseconds, number, period, plural, sentence, shortened, size } from "./words.js";
+import { count, microseconds, number, period, plural, rate, sentence, shortened, size } from "./words.js";
 
 const SLOW_SHOWN = 10, BUSY_SHOWN = 5, WATCHERS_SHOWN = 2, LOCK_CHARS = 60;
 const HELD = ["request", "answer", "event"];
@@ -17,11 +17,12 @@ export const hasStore = ({ servers = [] }) => servers.some(({ status }) => statu
 
 /** Shows an answer of the server. */
 export function showOverview(overview) {
-  const { servers = [], problems = [], queues = [], more_queues = 0, objects = [] } = overview;
+  const { servers = [], problems = [], queues = [], more_queues = 0, objects = [], methods = [] } = overview;
   const { detail, ...summary } = verdict(overview);
   showVerdict({ ...summary, detail: [detail, contention(queues)] });
   update(section("problems"), withOneRemedy(problems).map(problemCard));
   update(section("servers"), serversSection({ ...overview, servers }));
+  update(section("methods"), methods.length ? methodTable(methods) : null);
   showPlots(servers);
   update(section("usage"), usage(servers.find((server) => server.status.name === overview.asked), servers));
   section("queues").hidden = !hasStore(overview);
@@ -92,6 +93,20 @@ function usage(own, servers) {
     make("h2", { id: "usage-title" }, "In use"),
     make("dl", {}, figures.map(([name, value, note]) =>
       make("div", {}, make("dt", {}, name), make("dd", {}, value, note ? make("small", {}, ` ${note}`) : null)))),
+  ];
+}
+
+function methodTable(methods) {
+  const head = ["Calls", "Failed", "Rate", "p99"].map((title) => make("th", { scope: "col" }, title));
+  const rows = methods.map(({ name, calls, failures, calls_per_s = 0, p99_us }) => make("tr", {},
+    make("th", { scope: "row" }, name),
+    [count(calls), count(failures), rate(calls_per_s), p99_us ? microseconds(p99_us) : "–"]
+      .map((figure) => make("td", {}, figure))));
+  return [
+    make("h2", { id: "methods-title" }, "Methods"),
+    make("div", { class: "scrolls", tabindex: 0, role: "region", "aria-labelledby": "methods-title" },
+      make("table", {}, make("thead", {}, make("tr", {}, make("td"), head)), make("tbody", {}, rows))),
+    make("p", { class: "note" }, "Each server counts calls from its start. Rate and p99 latency cover the last minute."),
   ];
 }
 

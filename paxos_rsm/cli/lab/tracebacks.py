@@ -1,0 +1,48 @@
+"""Shows the exceptions of a user's code in the terminal of ``cluster``, because their author reads that."""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+
+import click
+
+from paxos_rsm.lab.local.cluster import LocalServer
+from paxos_rsm.util.printable import printable
+
+TEXT = r'("(?:[^"\\]|\\.)*")'
+RECORD = re.compile(rf'msg(?:=|": ){TEXT}.*? "?traceback(?:=|": ){TEXT}')
+"""A log line with a traceback, in either format. Both quote a text as JSON does."""
+OUR_FRAME = re.compile(rf'^  File "{re.escape(str(Path(__file__).parents[2]))}/.*\n(    .*\n)*', re.MULTILINE)
+
+
+class Tracebacks:
+    """Follows the servers' logs. Every member meets the same exception, so each place in the code is shown once."""
+
+    def __init__(self, servers: Iterable[LocalServer]) -> None:
+        self._read_bytes = Counter(
+            {each.log_path: each.log_path.stat().st_size for each in servers if each.log()}
+        )
+        self._paths = [each.log_path for each in servers]
+        self._places: set[tuple[str, ...]] = set()
+        self.messages: set[str] = set()
+        """The messages that were printed."""
+
+    def print_new(self) -> None:
+        for path in filter(Path.exists, self._paths):
+            with path.open("rb") as log:
+                log.seek(self._read_bytes[path])
+                lines = b"".join(log.read().rpartition(b"\n")[:2])  # the last line may be incomplete
+            self._read_bytes[path] += len(lines)
+            for record in RECORD.findall(lines.decode(errors="replace")):
+                self._print(path, *map(json.loads, record))
+
+    def _print(self, path: Path, message: str, traceback: str) -> None:
+        users_part = OUR_FRAME.sub("", traceback)
+        place = tuple(re.findall(r'^  File ".*|^\w[\w.]*(?=:)', users_part, re.MULTILINE))
+        if '  File "' in users_part and place not in self._places:
+            self._places.add(place)
+            self.messages.add(message)
+            lines = [*users_part.split("\n"), f"{path.stem}: {message}", f"  log: {path}"]
+            click.echo("\n".join(map(printable, lines)), err=True)
