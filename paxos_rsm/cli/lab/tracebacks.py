@@ -2,7 +2,6 @@
 
 import json
 import re
-from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -21,16 +20,14 @@ class Tracebacks:
     """Follows the servers' logs. Every member meets the same exception, so each place in the code is shown once."""
 
     def __init__(self, servers: Iterable[LocalServer]) -> None:
-        self._read_bytes = Counter(
-            {each.log_path: each.log_path.stat().st_size for each in servers if each.log()}
-        )
-        self._paths = [each.log_path for each in servers]
+        paths = [each.log_path for each in servers]
+        self._read_bytes = {path: path.stat().st_size if path.exists() else 0 for path in paths}
         self._places: set[tuple[str, ...]] = set()
         self.messages: set[str] = set()
         """The messages that were printed."""
 
     def print_new(self) -> None:
-        for path in filter(Path.exists, self._paths):
+        for path in filter(Path.exists, self._read_bytes):
             with path.open("rb") as log:
                 log.seek(self._read_bytes[path])
                 lines = b"".join(log.read().rpartition(b"\n")[:2])  # the last line may be incomplete
@@ -40,7 +37,7 @@ class Tracebacks:
 
     def _print(self, path: Path, message: str, traceback: str) -> None:
         users_part = OUR_FRAME.sub("", traceback)
-        place = tuple(re.findall(r'^  File ".*|^\w[\w.]*(?=:)', users_part, re.MULTILINE))
+        place = tuple(re.findall(r'^  File ".*', users_part, re.MULTILINE))
         if '  File "' in users_part and place not in self._places:
             self._places.add(place)
             self.messages.add(message)

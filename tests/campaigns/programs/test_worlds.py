@@ -17,6 +17,11 @@ def test_what_clients_see_under_faults_is_right(name):
     assert not failures, told(failures)
 
 
+def test_a_renewal_leaves_a_congested_connection_before_it_counts_as_late():
+    failures = play(["narrow_link"], [18]).failures
+    assert not failures, told(failures)
+
+
 def test_an_observer_may_be_told_of_the_same_leader_twice_but_not_of_a_former_one():
     assert are_in_order([(3, "a"), (3, "a"), (5, "b")])
     assert not are_in_order([(3, "a"), (5, "b"), (3, "a")])

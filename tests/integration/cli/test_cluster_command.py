@@ -1,11 +1,22 @@
 """``paxos-rsm cluster`` with real servers, while the user edits a state machine."""
 
-from contextlib import closing
+import sys
+from contextlib import ExitStack, closing
+from subprocess import PIPE, Popen
 
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
 
 COMMAND = "paxos-rsm cluster --size 1 --data-dir . --machine examples.counter:Counter"
+BROKEN = """
+from paxos_rsm import SimpleMachine
+
+class Broken(SimpleMachine):
+    def apply(self, command, at): return b"%d" % (1 // int(command))
+    def query(self, request): return b""
+    def dump(self): return b""
+    def load(self, state): pass
+"""
 
 
 def test_fresh_is_suggested_only_if_it_helps(tmp_path):
@@ -29,3 +40,25 @@ def test_fresh_is_suggested_only_if_it_helps(tmp_path):
         assert "--fresh" not in (tmp_path / "n1.log").read_text()
         reader.start_cluster(f"{COMMAND} --fresh")
         assert reader.type("paxos-rsm submit 5").strip() == "5"
+
+
+def test_the_crash_of_a_raw_machine_is_printed_once(tmp_path):
+    (tmp_path / "broken.py").write_text(BROKEN)
+    paxos_rsm = [sys.executable, "-m", "paxos_rsm"]
+    with PortHolder() as holder, ExitStack() as stack:
+
+        def start(*words, **options):
+            process = stack.enter_context(Popen([*paxos_rsm, *words], cwd=tmp_path, text=True, **options))
+            stack.callback(process.terminate)
+            return process
+
+        port = f"--base-port={holder.take_row(6)[0]}"
+        cluster = start("cluster", "--machine", "broken:Broken", port, stdout=PIPE, stderr=PIPE)
+        endpoints = next(line for line in cluster.stdout if line.startswith("export")).strip().split("=")[1]
+        start("submit", "0", "--endpoints", endpoints, "--command-timeout", "10m")
+        printed = ""
+        for line in cluster.stderr:  # the last member may never learn that the command was decided
+            printed += line
+            if printed.count("restart it with") == 2:
+                break
+    assert [printed.count(each) for each in ("Traceback", "1 // int(command)", "failed at slot")] == [1] * 3

@@ -111,3 +111,10 @@ def test_everything_else_needs_the_full_command_line(calls, capfd, monkeypatch):
     assert not quick.answer(["get", "a"])
     assert not calls
     assert capfd.readouterr().out == ""
+
+
+@pytest.mark.parametrize("has_terminal", [True, False])
+def test_a_missing_folder_gets_the_hint_of_the_full_command_line(calls, monkeypatch, has_terminal):
+    monkeypatch.setattr(lone_call, "call", lambda *_: b"")
+    monkeypatch.setattr("os.isatty", lambda _: has_terminal)
+    assert (quick.answer(["get", "app/"]), quick.answer(["get", "app"])) == (not has_terminal, True)

@@ -31,6 +31,29 @@ async def test_refresh_endpoints_adds_all_members_and_enables_failover():
         assert (await kv.get("k")).value == b"v", "the client uses the new endpoints"
 
 
+@pytest.mark.parametrize("variable", ["", "127.0.0.1:2379"])
+async def test_a_client_without_endpoints_learns_the_members_on_its_machine(
+    start_server, monkeypatch, variable
+):
+    server = await start_server()
+    urls = ["http://127.0.0.1:2381", "http://[::1]:2383", "http://10.0.0.99:2379"]
+    members = [cluster_pb2.ClusterMember(ID=2, name="n2", clientURLs=urls)]
+    server.says("MemberList", cluster_pb2.MemberListResponse(members=members))
+    monkeypatch.setattr("paxos_rsm.client.transport.environment.DEFAULT_ENDPOINT", server.endpoint)
+    monkeypatch.setenv("PAXOS_RSM_ENDPOINTS", variable and server.endpoint)
+    async with AsyncClient() as kv:
+        await kv.put("k", "v")
+        await settle()
+        assert kv.endpoints == (*(() if variable else ("127.0.0.1:2381", "[::1]:2383")), server.endpoint)
+
+
+async def test_the_error_of_a_client_without_endpoints_names_the_variable(monkeypatch):
+    monkeypatch.delenv("PAXOS_RSM_ENDPOINTS", raising=False)
+    async with AsyncClient() as kv:  # the network is simulated
+        with pytest.raises(Unavailable, match="PAXOS_RSM_ENDPOINTS"):
+            await kv.get("k")
+
+
 async def test_endpoints_are_refreshed_on_connecting_at_most_once_per_interval(start_server):
     one, two = await start_server(), await start_server()
     other = cluster_pb2.ClusterMember(ID=2, name="n2", clientURLs=[f"http://{two.endpoint}"])

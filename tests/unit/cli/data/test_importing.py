@@ -221,3 +221,55 @@ def test_other_formats_are_called_unsupported(tmp_path):
         )
         assert ("unsupported" in cause, "invalid JSON" in cause) == (name in files, name in broken)
     assert "unsupported" in refused("import", "-", stdin="A=1", code=3)
+
+
+@pytest.mark.parametrize(
+    ("file_format", "text"),
+    [
+        ("json", '{"beta": {"on": true, "share": 0.50}, "port": "80", "day": "2027-01-02", "all": [1]}'),
+        ("yaml", "beta: {on: True, share: 0.50}\nport: '80'\nday: 2027-01-02\nall: [1]"),
+        ("toml", 'beta = {on = true, share = 0.50}\nport = "80"\nday = 2027-01-02\nall = [1]'),
+    ],
+)
+def test_json_values_are_the_same_in_every_format(server, file_format, text):
+    line = "import", "-", "--format", file_format
+    assert {"--flatten", "--json-values"} <= set(refused(*line, stdin=text, code=3).split())
+    assert run(*line, "--json-values", stdin=text).exit_code == 0
+    expected = {
+        b"beta": b'{"on":true,"share":0.50}',
+        b"port": b'"80"',
+        b"day": b'"2027-01-02"',
+        b"all": b"[1]",
+    }
+    assert values(server) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("a: {on: yes}", "yes"),
+        ("a: 010", "010"),
+        ("a: .inf", "quotes"),
+        ("a:", "--skip-null"),
+        ("[]", "mapping"),
+    ],
+)
+def test_json_values_guess_no_type(server, text, words):
+    assert words in refused("import", "-", "--format", "yaml", "--json-values", stdin=text, code=3)
+    assert "together" in refused("import", "-", "--flatten", "--json-values", stdin=text)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('{\n"a": 1 // one\n}', "line 2 has a comment"),
+        ('{"a": /* one */ 1}', "comment"),
+        ('// settings\n{"a": 1}', "comment"),
+        ('{"a": 1}\n# end', "comment"),
+        ('{"a": 1,\r\n}', "trailing comma"),
+        ('{"a": [1, ]}', "trailing comma"),
+        ("# settings\nA=1", ".env"),
+    ],
+)
+def test_a_comment_or_a_trailing_comma_is_named(server, text, cause):
+    assert cause in refused("import", "-", stdin=text, code=3)

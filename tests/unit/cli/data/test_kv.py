@@ -402,3 +402,16 @@ def test_cas_grants_keeps_or_drops_a_lease(server):
 def test_every_ttl_takes_days(server, line):
     interrupted(*line.split(), "1d12h")
     assert [each.lease_grant.TTL for each in submitted(server) if each.HasField("lease_grant")] == [129_600]
+
+
+@pytest.mark.parametrize("has_terminal", [True, False])
+def test_only_a_terminal_gets_hints(server, monkeypatch, has_terminal):
+    if has_terminal:
+        monkeypatch.setattr("paxos_rsm.cli.data.kv._has_terminal", lambda: True)
+    for value in ("{on: true}", '{"on": True}', "{'on': 1}", '{"on": 1', "[a,b]", "[1, 2,]"):
+        assert ("JSON" in run("put", "app/flag", value).stderr) == has_terminal, value
+    for value in ('{"on": true}', "[1, 2]", "{name}", "[::1]:80", "[INFO] a, b", "[db]\nports = [1, 2]"):
+        assert run("put", "app/flag", value).output == "OK\n", value
+    assert ("--prefix" in run("get", "app/").stderr) == has_terminal
+    run("put", "app/", "a value")
+    assert [run("get", *line).stderr for line in (["app/"], ["none"], ["none/", "--prefix"])] == [""] * 3

@@ -15,6 +15,7 @@ from paxos_rsm.client.cluster.overview import (
     BusyClient,
     BusyKey,
     ClientName,
+    MethodOverview,
     Overview,
     Place,
     Problem,
@@ -233,3 +234,14 @@ def test_a_plot_shows_the_latest_values_and_distinguishes_small_ones_from_zero()
     assert plot([9, 0, 1, 50, 100], 4) == " ▁▄█"
     assert plot([0, 100], 9, ASCII_BARS) == " #"
     assert plot([], 5) == ""
+
+
+def test_methods_are_a_table_with_the_busiest_first() -> None:
+    quiet = MethodOverview("a.very." + "long." * 20 + "Bank/Close\x1b[2J", 1, 0, 0, 0)
+    lines = drawn(
+        replace(HEALTHY, methods=(quiet, MethodOverview("bank.Bank/Deposit", 1_093, 30, 1.5, 4200)))
+    )
+    head, first, second = (line.split() for line in lines[lines.index(row(lines, "method")) :][:3])
+    assert head == ["method", "calls", "failed", "calls/s", "p99"]
+    assert first == ["bank.Bank/Deposit", "1,093", "30", "1.5", "4.2", "ms"]
+    assert second[0].endswith("Bank/Close\\x1b[2J")

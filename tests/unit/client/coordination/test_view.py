@@ -198,6 +198,20 @@ async def test_a_view_can_be_closed_before_its_first_read(kv, other, closed):
     assert not view.is_loaded
 
 
+async def test_a_view_of_strings_also_shows_plain_text(kv):
+    for name, value in {
+        "json": '"a\\n"',
+        "plain": "My Shop",
+        "port": "5432",
+        "empty": "",
+        "bad": b"\xff",
+    }.items():
+        await kv.put(f"f/{name}", value)
+    view = await kv.view("f/", type=str)
+    await view.put("quoted", '"1"')
+    assert view == {"json": "a\n", "plain": "My Shop", "port": "5432", "empty": "", "quoted": '"1"'}
+
+
 async def test_a_bad_value_is_logged_and_the_key_keeps_its_last_good_one(kv, server, other, caplog):
     await kv.put("f/never", b"\xff")
     view = await kv.view("f/", type=Flag)

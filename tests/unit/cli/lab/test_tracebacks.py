@@ -1,0 +1,46 @@
+import logging
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from paxos_rsm.cli.lab.tracebacks import Tracebacks
+from paxos_rsm.util.logging import Formatter
+from paxos_rsm.util.printable import printable
+
+
+def line_of(as_json, fail):
+    try:
+        fail()
+    except Exception as error:
+        caught = type(error), error, error.__traceback__
+    record = logging.LogRecord("a", logging.ERROR, "", 0, 'a "method" failed', (), caught)
+    return Formatter(as_json=as_json).format(record) + "\n"
+
+
+def look_up(name):
+    raise LookupError(name)
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_each_place_is_printed_once_without_our_frames_or_control_characters(tmp_path, capsys, as_json):
+    servers = [SimpleNamespace(log_path=Path(tmp_path, f"n{number}.log")) for number in (1, 2)]
+    servers[0].log_path.write_text(line_of(as_json, lambda: 1 / 0))  # from an earlier start
+    tracebacks = Tracebacks(servers)
+    for name in ("é\x1b[2J", "another\nName: text"):
+        line = line_of(as_json, lambda name=name: look_up(name))
+        for server in servers:
+            for part in (line[:-9], line[-9:]):
+                with server.log_path.open("a", encoding="utf-8") as log:
+                    log.write(part)
+                tracebacks.print_new()
+    printed = capsys.readouterr().err
+    assert printed.count("Traceback") == 1
+    assert '\nLookupError: é\\x1b[2J\nn1: a "method" failed\n' in printed
+
+    with servers[1].log_path.open("a", encoding="utf-8") as log:
+        log.write(line_of(as_json, lambda: printable(None)))
+    tracebacks.print_new()
+    printed = capsys.readouterr().err
+    assert "printable(None)" in printed
+    assert "printable.py" not in printed
