@@ -37,6 +37,12 @@ DOCUMENTED = [
 """The names in the API reference."""
 MODULES = sorted({path.rpartition(".")[0] for path in DOCUMENTED})
 
+LATER_EXPORTS = {
+    f"paxos_rsm.{name}"
+    for name in ("Position", "SimpleMachine", "SimpleTimedMachine", "SimpleVersionedMachine")
+}
+"""A name's members are recorded under its first path. Releases have recorded these under their longer paths."""
+
 CAUGHT_BY = {TimeoutError, ConnectionError, OSError, ValueError, TypeError, RuntimeError, LookupError}
 """Python's exceptions with which programs may catch ours."""
 
@@ -116,7 +122,7 @@ def public_paths(without: str | None) -> list[str]:
     exported = [f"{each}.{name}" for each in modules for name in getattr(import_module(each), "__all__", ())]
     names = [path.rpartition(".")[2] for path in documented]
     short = [f"paxos_rsm.{name}" for name in names if callable(getattr(paxos_rsm, name, None))]
-    return list(dict.fromkeys([*exported, *documented, *short]))
+    return sorted(dict.fromkeys([*exported, *documented, *short]), key=LATER_EXPORTS.__contains__)
 
 
 def class_members(path: str, value: type) -> Iterator[str]:

@@ -43,7 +43,7 @@ def test_a_pattern_matches_the_full_key_or_its_last_part(server):
         "a*1": ["a/hosts/1"],
         "b/?": ["b/é"],
         "[A-Z]*": ["b/Host"],
-        "[^a-z]": ["b/é"],
+        "[^a-z]": ["a/hosts/1", "b/é"],
         "hos[!t]": [],
         "[[^h]ost": ["a/db/host", "host"],
         "c/*": ["c/\n\udcff"],
