@@ -46,9 +46,8 @@ def _merged_options(directory: Path, wanted: Mapping[str, Any], objects: str | N
         flags = " and ".join(
             _describe(f"--{name.replace('_', '-')}", value) for name, value in options.items()
         )
-        made = (
-            "extended or created" if "object" in options else "created"
-        )  # a later start may have added them
+        # A later start may have added the objects.
+        made = "extended or created" if "object" in options else "created"
         raise Failure(
             f"{directory} has a cluster that was {made} {flags}. Start it that way, or use another --data-dir. "
             f"{SUGGEST_FRESH}"

@@ -24,7 +24,9 @@ class Tracebacks:
         self._read_bytes = {path: path.stat().st_size if path.exists() else 0 for path in paths}
         self._places: set[tuple[str, ...]] = set()
         self.messages: set[str] = set()
-        """The messages that were printed."""
+        """The messages that were printed, as the last line of a server would have them."""
+        self.has_headings = False
+        """Whether to print those messages. The error of a failed start already has its message."""
 
     def print_new(self) -> None:
         for path in filter(Path.exists, self._read_bytes):
@@ -36,10 +38,13 @@ class Tracebacks:
                 self._print(path, *map(json.loads, record))
 
     def _print(self, path: Path, message: str, traceback: str) -> None:
-        users_part = OUR_FRAME.sub("", traceback)
-        place = tuple(re.findall(r'^  File ".*', users_part, re.MULTILINE))
-        if '  File "' in users_part and place not in self._places:
+        """Omits our own frames, and indents the rest, so that a caller's text cannot pass for other output."""
+        lines = OUR_FRAME.sub("", traceback).split("\n")
+        # Only our frames have the error for a method that returns nothing.
+        place = tuple(line for line in lines if line.startswith('  File "')) or (lines[-1],)
+        if place not in self._places:
             self._places.add(place)
-            self.messages.add(message)
-            lines = [*users_part.split("\n"), f"{path.stem}: {message}", f"  log: {path}"]
-            click.echo("\n".join(map(printable, lines)), err=True)
+            self.messages.add(message := printable(" ".join(message.split())))
+            heading = f"{path.stem}: {message}" if self.has_headings else f"{path.stem}:"
+            indented = (f"  {printable(line)}" for line in (*lines, f"log: {path}"))
+            click.echo("\n".join([heading, *indented]), err=True)

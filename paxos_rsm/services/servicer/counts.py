@@ -19,7 +19,7 @@ class MethodCounts:
         return self.methods.get(calls.decode_call(command).path)
 
     def add(self, method: RpcMethod | None, result: bytes, seconds: float, *, is_first: bool = True) -> None:
-        """Counts an answered call. A stream starts with its first page, and ends with its last."""
+        """Counts an answered call. A stream starts with its first page and ends with its last, at any members."""
         if method is None:
             return
         method.started += is_first
@@ -29,7 +29,7 @@ class MethodCounts:
                 method.failed[StatusCode(outcome.code)] += 1
 
     def add_query(self, request: bytes, result: bytes, seconds: float) -> None:
-        """Ignores the results after which a ServiceChannel sends the same call again."""
+        """Counts an answered query, unless a ServiceChannel sends the same call again after this result."""
         call = calls.decode_call(request)
         if result != calls.NO_ANSWER and not result.endswith(calls.NOT_A_QUERY):
             self.add(self.methods.get(call.path), result, seconds, is_first=not call.seen)

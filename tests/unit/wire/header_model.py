@@ -11,7 +11,17 @@ from paxos_rsm.wire.header_blocks import PREFIX_FIELDS, Head, HeaderDecoder, Hea
 HUFFMAN = HuffmanEncoder(REQUEST_CODES, REQUEST_CODES_LENGTH)
 NAMES = [b"grpc-timeout", b"traceparent", b"token", b"authorization", b"x-bin", b"cookie", b"user-agent"]
 ODD_NAMES = [b":path", b":other", b"te", b"connection", b"Upper", b"", b"grpc-message", b"n" * 130]
-ODD_VALUES = [b"", b" padded\t", b"trailers", b"a\nb", b"a\rb", b"a\0b", b"back\\slash", "é".encode()]
+ODD_VALUES = [
+    b"",
+    b" padded\t",
+    b" " * 300,
+    b"trailers",
+    b"a\nb",
+    b"a\rb",
+    b"a\0b",
+    b"back\\slash",
+    "é".encode(),
+]
 
 
 class ComparedDecoder:

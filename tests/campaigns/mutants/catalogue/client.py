@@ -6,8 +6,8 @@ CLIENT = (
     Mutant(
         name="renewal-waits-behind-bulk-data",
         at="client.transport.keep_alive_stream:KeepAliveStream._needs_race",
-        old="return now >= self._urgent_at or (is_due and",
-        new="return (False and",
+        old="now >= self._race_at",
+        new="False",
         rule="a client's own traffic does not end its lease",
         why="a renewal stays on a connection that an upload or a watch has filled",
         program="narrow_link",

@@ -252,6 +252,7 @@ def test_json_values_are_the_same_in_every_format(server, file_format, text):
         ("a: .inf", "quotes"),
         ("a:", "--skip-null"),
         ("[]", "mapping"),
+        ('{"a": {"b": 1, "b": 2}}', "duplicate"),
     ],
 )
 def test_json_values_guess_no_type(server, text, words):
@@ -266,7 +267,7 @@ def test_json_values_guess_no_type(server, text, words):
         ('{"a": /* one */ 1}', "comment"),
         ('// settings\n{"a": 1}', "comment"),
         ('{"a": 1}\n# end', "comment"),
-        ('{"a": 1,\r\n}', "trailing comma"),
+        ('{"a": 1,\r\n}', "line 1 has a trailing comma"),
         ('{"a": [1, ]}', "trailing comma"),
         ("# settings\nA=1", ".env"),
     ],

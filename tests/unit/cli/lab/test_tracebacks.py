@@ -1,11 +1,13 @@
+import inspect
 import logging
+import re
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from paxos_rsm.cli.lab.tracebacks import Tracebacks
-from paxos_rsm.util.logging import Formatter
+from paxos_rsm.util.logging import Formatter, fields_text
 from paxos_rsm.util.printable import printable
 
 
@@ -27,6 +29,7 @@ def test_each_place_is_printed_once_without_our_frames_or_control_characters(tmp
     servers = [SimpleNamespace(log_path=Path(tmp_path, f"n{number}.log")) for number in (1, 2)]
     servers[0].log_path.write_text(line_of(as_json, lambda: 1 / 0))  # from an earlier start
     tracebacks = Tracebacks(servers)
+    tracebacks.has_headings = True
     for name in ("é\x1b[2J", "another\nName: text"):
         line = line_of(as_json, lambda name=name: look_up(name))
         for server in servers:
@@ -36,7 +39,8 @@ def test_each_place_is_printed_once_without_our_frames_or_control_characters(tmp
                 tracebacks.print_new()
     printed = capsys.readouterr().err
     assert printed.count("Traceback") == 1
-    assert '\nLookupError: é\\x1b[2J\nn1: a "method" failed\n' in printed
+    assert printed.startswith('n1: a "method" failed\n  Traceback')
+    assert "\n  LookupError: é\\x1b[2J\n" in printed
 
     with servers[1].log_path.open("a", encoding="utf-8") as log:
         log.write(line_of(as_json, lambda: printable(None)))
@@ -44,3 +48,14 @@ def test_each_place_is_printed_once_without_our_frames_or_control_characters(tmp
     printed = capsys.readouterr().err
     assert "printable(None)" in printed
     assert "printable.py" not in printed
+
+
+def test_an_error_without_a_frame_of_the_user_is_printed(tmp_path, capsys):
+    tracebacks, log = Tracebacks([SimpleNamespace(log_path=tmp_path / "n1.log")]), tmp_path / "n1.log"
+    errors = [f"TypeError: {name} must return Entry" for name in ("Add", "Get", "Add")]
+    frame = f'  File "{inspect.getfile(Tracebacks)}", line 1, in a\n    raise\n'
+    log.write_text(
+        "".join(fields_text({"msg": "it failed", "traceback": frame + each}) + "\n" for each in errors)
+    )
+    tracebacks.print_new()
+    assert re.findall("TypeError.*", capsys.readouterr().err) == errors[:2]

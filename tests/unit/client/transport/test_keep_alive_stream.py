@@ -140,3 +140,17 @@ async def test_a_default_lock_survives_servers_that_answer_four_seconds_late(ser
     async with AsyncClient([each.endpoint for each in servers]) as kv, kv.lock("job") as lock:
         await asyncio.sleep(30)
         assert lock.held
+
+
+async def test_only_a_keep_alive_that_has_used_half_of_its_time_is_raced(stream, servers):
+    slow, other = await connected(stream, servers)
+    call = open_streams(slow)[0]
+    call.on_message = partial(asyncio.get_running_loop().call_later, 0.35, call.on_message)
+    overlapping = []
+    for _ in range(20):
+        overlapping.append(stream.renew(7, left_s=1))
+        await asyncio.sleep(0.2)
+    assert await asyncio.gather(*overlapping) == [60] * 20
+    assert not other.kept_alive
+    await stream.renew(8, left_s=0.2)
+    assert other.kept_alive == [8]

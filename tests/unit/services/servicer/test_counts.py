@@ -6,11 +6,13 @@ from contextlib import suppress
 import grpc
 import pytest
 
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.client.transport.wire import SESSION_METHOD, submit_message
 from paxos_rsm.grpcio import ServiceChannel, no_side_effects
 from paxos_rsm.services.servicer.calls import encode_call
 from paxos_rsm.wire.codes import RpcError
-from tests.stage import settle, simulated, staged_cluster
-from tests.support.till import ADD, Entry, Till, stubs
+from tests.stage import settle, simulated, staged, staged_cluster
+from tests.support.till import ADD, Entry, Till, call_of, stubs
 
 pytestmark = simulated
 
@@ -62,3 +64,14 @@ async def test_commands_waiting_queries_and_streams_count_once(is_embedded):
         ended = [stage.queries.counts.methods[ADD].ended for stage in stages]
         named = [{code.name: count for code, count in each.items()} for each in ended]
         assert named == [{}, {"OK": 3, "NOT_FOUND": 2}, {"NOT_FOUND": 1}]
+
+
+async def test_a_frame_that_is_resent_after_its_acknowledgement_is_not_counted_again():
+    async with staged(Till()) as stage:
+        stream = await stage.channel.stream(SESSION_METHOD)
+        await stream.write(pb.ClientMessage(open=pb.Open()).SerializeToString())
+        session = pb.ServerMessage.FromString(await stream.read()).opened.session
+        for seq in (1, 2, 1):
+            await stream.write(submit_message(session, seq, seq, [call_of(ADD, cents=1)]))
+            await stream.read()
+        assert stage.queries.counts.methods[ADD].started == stage.machine.cents == 2
