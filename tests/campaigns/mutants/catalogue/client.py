@@ -6,7 +6,7 @@ CLIENT = (
     Mutant(
         name="renewal-waits-behind-bulk-data",
         at="client.transport.keep_alive_stream:KeepAliveStream._needs_race",
-        old="now >= self._race_at",
+        old="self._has_waited(now)",
         new="False",
         rule="a client's own traffic does not end its lease",
         why="a renewal stays on a connection that an upload or a watch has filled",

@@ -8,6 +8,7 @@ import pytest
 from paxos_rsm import AsyncClient, InvalidArgument, Unavailable
 from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.transport.own_cluster import OwnCluster
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.stage import settle, simulated, until
 
@@ -142,13 +143,17 @@ async def test_a_default_lock_survives_servers_that_answer_four_seconds_late(ser
         assert lock.held
 
 
-async def test_only_a_keep_alive_that_has_used_half_of_its_time_is_raced(stream, servers):
+async def test_a_timely_keep_alive_is_raced_only_behind_data_after_a_third_of_its_time(
+    stream, servers, monkeypatch
+):
     slow, other = await connected(stream, servers)
     call = open_streams(slow)[0]
     call.on_message = partial(asyncio.get_running_loop().call_later, 0.35, call.on_message)
+    await stream.renew(7, left_s=0.2)
+    monkeypatch.setattr(ChannelCall, "is_congested", True)
     overlapping = []
     for _ in range(20):
-        overlapping.append(stream.renew(7, left_s=1))
+        overlapping.append(stream.renew(7, left_s=1.5))
         await asyncio.sleep(0.2)
     assert await asyncio.gather(*overlapping) == [60] * 20
     assert not other.kept_alive
