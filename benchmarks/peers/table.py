@@ -11,6 +11,14 @@ OURS, ETCD, ZOOKEEPER = SYSTEMS = "paxos-rsm", "etcd", "ZooKeeper"
 BEGIN, END = "<!-- begin of the output of make bench-peers -->", "<!-- end of the output -->"
 
 MANUAL_TITLES = (
+    *(
+        f"Go client, {kind}s, {headers}, calls/s"
+        for kind in ("put", "get", "update")
+        for headers in ("plain", "with a deadline", "traced")
+    ),
+    "Go client, puts, traced, with users, calls/s",
+    "Go client, puts, traced, p50, ms",
+    "Go client, puts, traced, p99, ms",
     "64 in flight, puts/s",
     "64 in flight, transactions/s",
     "64 in flight, 10 puts each, transactions/s",

@@ -7,6 +7,9 @@ from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import RpcMethod
 
+SUCCEEDED = calls.success(b"")[:-1]
+"""The tag with which the result of a successful unary call begins."""
+
 
 @record
 class MethodCounts:
@@ -23,13 +26,15 @@ class MethodCounts:
         if method is None:
             return
         method.started += is_first
-        if not (outcome := calls.decode_result(result)).next_query:
+        if result.startswith(SUCCEEDED):  # saves decoding the response
+            method.seconds.add(seconds)
+        elif not (outcome := calls.decode_result(result)).next_query:
             method.seconds.add(seconds)
             if outcome.code:
                 method.failed[StatusCode(outcome.code)] += 1
 
     def add_query(self, request: bytes, result: bytes, seconds: float) -> None:
         """Counts an answered query, unless a ServiceChannel sends the same call again after this result."""
-        call = calls.decode_call(request)
-        if result != calls.NO_ANSWER and not result.endswith(calls.NOT_A_QUERY):
-            self.add(self.methods.get(call.path), result, seconds, is_first=not call.seen)
+        method = self.methods.get((call := calls.decode_call(request)).path)
+        if method is not None and result != calls.NO_ANSWER and not result.endswith(calls.NOT_A_QUERY):
+            self.add(method, result, seconds, is_first=not (method.gives_stream and call.seen))
