@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 
 from paxos_rsm.services.servicer import calls
-from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import RpcMethod
 
@@ -11,15 +10,18 @@ SUCCEEDED = calls.success(b"")[:-1]
 """The tag with which the result of a successful unary call begins."""
 
 
-@record
 class MethodCounts:
     """Only the member that answers a call counts it, so the members' figures add up to those of the cluster."""
 
-    methods: Mapping[str, RpcMethod]
-    """The served methods, by path. Other paths are ignored, so that a caller cannot create labels of metrics."""
+    def __init__(self, methods: Mapping[str, RpcMethod]) -> None:
+        self.methods = methods
+        """The served methods, by path. Other paths are ignored, so that a caller cannot create labels of metrics."""
+        self._by_field = {calls.encode_call(path, b""): method for path, method in methods.items()}
 
-    def method_of(self, command: bytes) -> RpcMethod | None:
-        return self.methods.get(calls.decode_call(command).path)
+    def method_of(self, call: bytes) -> RpcMethod | None:
+        """Most calls begin with the field of their path: a tag of two bytes, a length of one, and the text."""
+        method = self._by_field.get(call[: 3 + call[2]]) if len(call) > 2 else None
+        return method or self.methods.get(calls.decode_call(call).path)
 
     def add(self, method: RpcMethod | None, result: bytes, seconds: float, *, is_first: bool = True) -> None:
         """Counts an answered call. A stream starts with its first page and ends with its last, at any members."""
@@ -35,6 +37,11 @@ class MethodCounts:
 
     def add_query(self, request: bytes, result: bytes, seconds: float) -> None:
         """Counts an answered query, unless a ServiceChannel sends the same call again after this result."""
-        method = self.methods.get((call := calls.decode_call(request)).path)
+        method = self.method_of(request)
         if method is not None and result != calls.NO_ANSWER and not result.endswith(calls.NOT_A_QUERY):
-            self.add(method, result, seconds, is_first=not (method.gives_stream and call.seen))
+            self.add(
+                method,
+                result,
+                seconds,
+                is_first=not (method.gives_stream and calls.decode_call(request).seen),
+            )
