@@ -1,6 +1,6 @@
 """What the services report about their calls. The server's monitoring implements these protocols."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from paxos_rsm._proto import session_pb2
@@ -8,7 +8,7 @@ from paxos_rsm.core.replica.local_sessions import Pending
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.types import Command, KvError
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 
 class RequestSampler(Protocol):
@@ -33,6 +33,18 @@ class LatencyObserver(Protocol):
     def read(
         self, client: str, read: session_pb2.Read, came_at: float, ready_at: float, begun_at: float
     ) -> None: ...
+
+
+class CallCounter(Protocol):
+    """Counts the calls of a user's gRPC service by method. See ``servicer/counts.py``."""
+
+    methods: Mapping[str, RpcMethod]
+
+    def method_of(self, call: bytes) -> RpcMethod | None: ...
+
+    def add(self, method: RpcMethod | None, result: bytes, seconds: float) -> None: ...
+
+    def add_query(self, request: bytes, result: bytes, seconds: float) -> None: ...
 
 
 class Auditor(Protocol):
