@@ -1,8 +1,8 @@
 """Decodes the Huffman code of HPACK (RFC 7541, 5.2) with zlib, which is several times faster than a loop in Python.
 
 HPACK and DEFLATE (RFC 1951, 3.2.2) both derive their codes from the code lengths alone. DEFLATE allows only 15 bits,
-which covers printable ASCII except the backslash. All longer codes, and the padding, begin with 15 one-bits. That is
-the one code left, so it becomes DEFLATE's end of block.
+which covers printable ASCII except the backslash. All longer codes begin with 15 one-bits. That is the one code left,
+so it becomes DEFLATE's end of block. HPACK pads a string with one-bits, and we append more to complete that code.
 """
 
 import zlib
