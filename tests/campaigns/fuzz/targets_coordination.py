@@ -7,7 +7,7 @@ from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any, Literal
 
-from paxos_rsm.client.coordination.json_values import JsonCodec
+from paxos_rsm.client.coordination.json_values import JsonCodec, TextCodec
 from paxos_rsm.client.coordination.partitions import PartitionMember
 from paxos_rsm.locking.admission import MEMBER
 from paxos_rsm.locking.queue_entries import entry_key
@@ -27,7 +27,7 @@ class _Record:
     more: Any = None
 
 
-_CODEC = JsonCodec(_Record)
+_CODEC, _TEXT_CODEC = JsonCodec(_Record), TextCodec(str)
 
 
 def _record(rng):
@@ -104,6 +104,14 @@ def _take_offer(data):
 
 TARGETS = (
     # ArithmeticError comes from the constructors of Decimal and float.
+    Target(
+        "view-text",
+        drawn(values.text, _TEXT_CODEC.encode),
+        _TEXT_CODEC.decode,
+        (ValueError,),
+        is_proto=False,
+        repeats_input=True,
+    ),
     Target(
         "view-value",
         drawn(_record, _CODEC.encode),

@@ -36,7 +36,7 @@ async def test_a_client_without_endpoints_learns_the_members_on_its_machine(
     start_server, monkeypatch, variable
 ):
     server = await start_server()
-    urls = ["http://127.0.0.1:2381", "http://[::1]:2383", "http://10.0.0.99:2379"]
+    urls = ["http://127.0.0.1:2381", "http://[::1]:2383", "http://n2.example:2379"]
     members = [cluster_pb2.ClusterMember(ID=2, name="n2", clientURLs=urls)]
     server.says("MemberList", cluster_pb2.MemberListResponse(members=members))
     monkeypatch.setattr("paxos_rsm.client.transport.environment.DEFAULT_ENDPOINT", server.endpoint)

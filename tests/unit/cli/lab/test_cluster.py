@@ -122,9 +122,7 @@ def test_a_used_directory_is_refused_with_other_options(tmp_path):
     check_options(tmp_path / "new", {**created, "size": 5})  # no server was started yet
     (tmp_path / "new" / "n1").mkdir()
     check_options(tmp_path / "new", {**created, "size": 5})
-    with pytest.raises(
-        Failure, match=r"created with --size 5 --base-port 2379\. Use these options.* --fresh"
-    ):
+    with pytest.raises(Failure, match=r"created with --size 5\. .* --fresh"):
         check_options(tmp_path / "new", created)
 
     # A damaged file of options is reported, not overwritten.
@@ -174,9 +172,7 @@ def test_each_set_of_options_gets_a_separate_default_directory(tmp_path, monkeyp
         assert outcome.stderr == "Error: not started\n"
     first, second, third = "paxos-rsm-cluster", "paxos-rsm-cluster-2", "paxos-rsm-cluster-3"
     assert used == [first, second, third, first, second]
-    assert (
-        outcome.stdout == f"not used: {first} has a cluster that was created with --size 3 --base-port 2379\n"
-    )
+    assert outcome.stdout == f"not used: {first} has a cluster that was created without --machine\n"
 
 
 def test_objects_can_be_added_to_a_cluster_but_not_dropped(tmp_path):
@@ -184,7 +180,7 @@ def test_objects_can_be_added_to_a_cluster_but_not_dropped(tmp_path):
     (tmp_path / "n1").mkdir()
     (tmp_path / "cluster.json").write_text(json.dumps(created | {"object": "shop=m:Shop"}))
     check_options(tmp_path, created, "shop=m:Shop,carts/=m:Cart")
-    with pytest.raises(Failure, match=r"created with --size 3 --base-port 2379 --object shop=m:Shop\. Use"):
+    with pytest.raises(Failure, match=r"created with --object shop=m:Shop\."):
         check_options(tmp_path, created, "carts/=m:Cart")
     with pytest.raises(Failure, match="extended"):
         check_options(tmp_path, created)
