@@ -17,14 +17,14 @@ OUR_FRAME = re.compile(rf'^  File "{re.escape(str(Path(__file__).parents[2]))}/.
 
 
 class Tracebacks:
-    """Follows the servers' logs. Every member meets the same exception, so each place in the code is shown once."""
+    """Prints new tracebacks from the servers' logs. All members log the same ones, so it skips repeated stacks."""
 
     def __init__(self, servers: Iterable[LocalServer]) -> None:
         paths = [each.log_path for each in servers]
         self._read_bytes = {path: path.stat().st_size if path.exists() else 0 for path in paths}
         self._places: set[tuple[str, ...]] = set()
         self.messages: set[str] = set()
-        """The messages that were printed, as the last line of a server would have them."""
+        """The messages that were printed, each reduced to one line."""
         self.has_headings = False
         """Whether to print those messages. The error of a failed start already has its message."""
 
@@ -40,7 +40,7 @@ class Tracebacks:
     def _print(self, path: Path, message: str, traceback: str) -> None:
         """Omits our own frames, and indents the rest, so that a caller's text cannot pass for other output."""
         lines = OUR_FRAME.sub("", traceback).split("\n")
-        # Only our frames have the error for a method that returns nothing.
+        # If a method returns nothing, the traceback has no frame of the user. Then the error's text identifies it.
         place = tuple(line for line in lines if line.startswith('  File "')) or (lines[-1],)
         if place not in self._places:
             self._places.add(place)

@@ -19,12 +19,12 @@ class MethodCounts:
         self._by_field = {calls.encode_call(path, b""): method for path, method in methods.items()}
 
     def method_of(self, call: bytes) -> RpcMethod | None:
-        """Most calls begin with the field of their path: a tag of two bytes, a length of one, and the text."""
+        """Returns the called method. Most calls begin with their path: a 2-byte tag, a 1-byte length and the text."""
         method = self._by_field.get(call[: 3 + call[2]]) if len(call) > 2 else None
         return method or self.methods.get(calls.decode_call(call).path)
 
     def add(self, method: RpcMethod | None, result: bytes, seconds: float, *, is_first: bool = True) -> None:
-        """Counts an answered call. A stream starts with its first page and ends with its last, at any members."""
+        """Counts an answered call. A stream counts as started at its first page, and as ended at its last."""
         if method is None:
             return
         method.started += is_first

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from importlib import import_module
 
 import pytest
 
@@ -81,3 +82,10 @@ async def test_a_deadline_that_stays_due_runs_once_a_second(ahead_ms, calls):
         before = stage.machine.count
         await asyncio.sleep(4)
         assert stage.machine.count - before == pytest.approx(calls, rel=0.25)
+
+
+def test_the_package_exports_the_classes_for_a_raw_machine():
+    for name in ("Position", "SimpleMachine", "SimpleTimedMachine", "SimpleVersionedMachine"):
+        assert getattr(import_module("paxos_rsm"), name) is getattr(
+            import_module("paxos_rsm.machines.base"), name
+        )

@@ -104,6 +104,12 @@ def test_with_machine_the_cluster_is_checked_only_if_endpoints_are_given(finding
     assert both.stdout.endswith("No problem was found in this machine.\n")
 
 
+def test_the_check_of_a_directory_says_that_it_has_run_no_code(tmp_path, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.cli.diagnose.machine_check.check_directory", lambda _: [])
+    result = run("doctor", "--data-dir", str(tmp_path))
+    assert (result.exit_code, "replay" in result.stdout, "replay" in result.stderr) == (0, False, True)
+
+
 def test_a_missing_data_directory_or_certificate_is_refused(tmp_path):
     assert "there is no data directory" in refused("doctor", "--data-dir", str(tmp_path), code=3)
     assert "cannot read" in refused("doctor", "--certificate", str(tmp_path / "none"))
