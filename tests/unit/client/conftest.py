@@ -29,6 +29,13 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.filterwarnings("error"))
 
 
+def is_late_event_of_grpcio(context):
+    """Whether grpcio has tried to wake the closed event loop of an earlier test (docs/reference/transports.md)."""
+    return "PollerCompletionQueue" in context["message"] and isinstance(
+        context.get("exception"), RuntimeError
+    )
+
+
 @pytest.fixture
 def make_machine():
     """Makes the state machine of a cluster. None is the key-value store."""
@@ -73,7 +80,7 @@ async def start_cluster(request, make_machine, monkeypatch):
     if left:
         _, left = await asyncio.wait(left, timeout=LONG_S)
     assert not left, "the client left tasks behind"
-    assert unread == []
+    assert [each for each in unread if not is_late_event_of_grpcio(each)] == []
 
 
 @pytest_asyncio.fixture
