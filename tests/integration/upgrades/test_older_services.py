@@ -1,25 +1,41 @@
 """A replicated gRPC service keeps the state and the idempotency keys that a release has stored."""
 
+import json
+
 import pytest
 
-from tests.compatibility import FOLDER
-from tests.compatibility.record import SERVICE_ARCHIVE, record_service, unpack
+from tests.compatibility import FOLDER, service_format_2
+from tests.compatibility.record import (
+    FORMAT_2_ARCHIVE,
+    SERVICE_ARCHIVE,
+    record_format_2,
+    record_service,
+    unpack,
+)
 from tests.compatibility.service import MACHINE, sign
 from tests.integration.upgrades.older_clusters import restored, started
 
-RECORDED = sorted(each.parent.name for each in FOLDER.glob(f"*/{SERVICE_ARCHIVE}"))
+
+def archives(name, record):
+    """Returns a fixture that unpacks this archive of each release, and that of the current code."""
+    recorded = sorted(each.parent.name for each in FOLDER.glob(f"*/{name}"))
+
+    @pytest.fixture(scope="module", params=[*recorded, "unreleased"])
+    def unpacked(request, tmp_path_factory):
+        copy = tmp_path_factory.mktemp("service")
+        if request.param in recorded:
+            folder = FOLDER / request.param
+        else:
+            record(folder := copy)
+        with (folder / name).open("rb") as archive:
+            unpack(archive, copy)
+        return copy
+
+    return unpacked
 
 
-@pytest.fixture(scope="module", params=[*RECORDED, "unreleased"])
-def data(request, tmp_path_factory):
-    copy = tmp_path_factory.mktemp("service")
-    if request.param in RECORDED:
-        folder = FOLDER / request.param
-    else:
-        record_service(folder := copy)
-    with (folder / SERVICE_ARCHIVE).open("rb") as archive:
-        unpack(archive, copy)
-    return copy
+data = archives(SERVICE_ARCHIVE, record_service)
+format_2 = archives(FORMAT_2_ARCHIVE, record_format_2)
 
 
 def check_guests(server):
@@ -39,3 +55,22 @@ def test_a_service_is_read_from_its_snapshot_and_its_log(new_cluster, data):
 def test_the_backup_of_a_service_is_restored(new_cluster, data):
     (server,) = restored(new_cluster(1, machine=MACHINE), data / "backup")
     check_guests(server)
+
+
+@pytest.mark.parametrize("source", ["directory", "backup"])
+def test_ids_error_details_and_the_keys_of_callers_are_kept(new_cluster, format_2, source):
+    machine = service_format_2.MACHINE
+    if source == "backup":
+        (server,) = restored(new_cluster(1, machine=machine), format_2 / "backup")
+    else:
+        (server,) = started(new_cluster(1, directory=format_2 / "service", machine=machine))
+    results = json.loads((format_2 / "results.json").read_text())
+    results["new"] = service_format_2.leave_two_coats(server.endpoint, "new")
+    assert [refusal for *_, refusal in results.values()] == [2, 4, 6]
+
+    assert {key: service_format_2.leave_two_coats(server.endpoint, key) for key in results} == results
+    coats = service_format_2.coats(server.endpoint)
+    assert [each.ticket for each in coats] == [
+        ticket for *tickets, _ in results.values() for ticket in tickets
+    ]
+    assert [(each.owner, each.hook) for each in coats] == [("ann", 0), ("bob", 0)] * 3
