@@ -1,10 +1,12 @@
 """The deployment guide and its emergency procedures, as written, on four machines. Only the addresses differ."""
 
+import os
 import re
+import signal
 import subprocess
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
 from zipfile import ZipFile
 
 import pytest
@@ -104,6 +106,16 @@ class Reader:
         lines = re.sub(r"(db\d)=10[\d.]+", lambda at: f"{at[1]}={self.computers.addresses[at[1]]}", lines)
         return self.fourth.type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
 
+    @contextmanager
+    def in_another_terminal(self, lines):
+        """Runs lines whose last one starts a server, and presses Ctrl-C when the block ends."""
+        shell = [*self.fourth.shell, "-ec", lines]
+        with subprocess.Popen(shell, stdin=subprocess.DEVNULL, start_new_session=True) as process:
+            try:
+                yield
+            finally:
+                os.killpg(process.pid, signal.SIGINT)
+
     def follow(self, said, pattern):
         """Types the one line of an output that begins like this."""
         (line,) = re.findall(rf"^ *({pattern}.*)$", said, re.MULTILINE)
@@ -169,7 +181,26 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     assert '"name":"PaxosNoLeader"' in reader.type("curl -s http://127.0.0.1:9090/api/v1/rules")
 
     # Keys were deleted.
-    reader.type("paxos-rsm del app/ --prefix; paxos-rsm undelete app/ --yes")
+    (undelete,) = runbook("Deleted keys", "## Repair")
+    assert "to bring back: 1" in reader.type(f"paxos-rsm del app/ --prefix; {undelete}")
+    reader.type("paxos-rsm undelete app/ --yes")
+
+    # Diagnosis.
+    for heading, words in (
+        ("When something is wrong", "Everything is well"),
+        ("Asking for help", "case-7.tar.gz"),
+        ("A server does not start", "sound"),
+    ):
+        reader.wait_for(runbook(heading)[0], words)
+    reader.type("ssh db1 systemctl start paxos-rsm")
+
+    # The root password is lost.
+    serve, reset, resume = runbook("The root password is lost", "## Asking")
+    with reader.in_another_terminal(serve):
+        reader.wait_for(f"echo new | {reset}", "Password updated")
+    reader.type(resume)
+    reader.wait_until_well()
+    assert "root" in reader.type("paxos-rsm --user root:new user list")
 
     # A machine burns down, and its successor has another address.
     reader.buy("db2")
@@ -207,14 +238,12 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.type(
         "for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r /var/lib/paxos-rsm'; done"
     )
-    reader.type("ssh db1 systemctl stop paxos-rsm")
-    forced = "exec paxos-rsm server --force-new-cluster --bump-revision 1000000000 --yes"
-    with subprocess.Popen([*computers["db1"].shell, "-c", forced], stdin=subprocess.DEVNULL) as alone:
-        try:
-            reader.wait_for("paxos-rsm get app/greeting", "hello")
-        finally:
-            alone.terminate()
-    reader.type(f"ssh db1 systemctl start paxos-rsm\n{inline('paxos-rsm setup --existing')}")
+    stop, preview, force, resume = runbook("A majority is", "### Rescue")
+    reader.type(stop)
+    assert "nothing was changed" in reader.type(preview, 1)
+    with reader.in_another_terminal(force):
+        reader.wait_for("paxos-rsm get app/greeting", "hello")
+    reader.type(resume)
     for members, name in enumerate(SERVERS[1:], 2):
         add = re.sub(r"10\.[\d.]+", computers.addresses[name], inline("paxos-rsm member add"))
         reader.type("\n".join([add, *replace.splitlines()[1:]]).replace("db2", name))
@@ -358,6 +387,11 @@ def renumber(wheel, version):
                 data = data.replace(old.encode(), version.encode())
             target.writestr(name.replace(old, version), data)
     wheel.unlink()
+
+
+def runbook(heading, end=""):
+    """Returns the runbook's blocks from a heading on."""
+    return [block.text for block in blocks(RUNBOOK, f"## {heading}", end)]
 
 
 def inline(beginning):

@@ -154,7 +154,7 @@ class Service:
     def __init__(self, unit, folder, enter=()):
         self.settings = settings_of(unit)
         self.process = None
-        self._enter, self._log = enter, folder / "journal"
+        self._enter, self.log_path = enter, folder / "journal"
         folder.mkdir(parents=True, exist_ok=True)
         self._path = Path(tempfile.mkdtemp(dir="/tmp"), "notify")  # the path of a socket must be short
         self._path.parent.chmod(0o755)
@@ -167,7 +167,7 @@ class Service:
     def start(self):
         """Returns when `systemctl start` would."""
         self._told.clear()
-        with self._log.open("ab") as log:
+        with self.log_path.open("ab") as log:
             command = self._confined(shlex.split(self.settings["ExecStart"][-1]))
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
@@ -211,7 +211,7 @@ class Service:
             return self._told
 
     def log(self):
-        return self._log.read_text()
+        return self.log_path.read_text()
 
     def close(self):
         if self.process is not None and self.process.poll() is None:

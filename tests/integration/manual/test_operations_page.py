@@ -10,7 +10,7 @@ import pytest
 from paxos_rsm.testing import LocalCluster, PortHolder
 from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
-from tests.manual import blocks
+from tests.manual import ROOT, blocks
 
 pytestmark = pytest.mark.manual
 
@@ -93,11 +93,18 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     def page(name, **part):
         return [typed(here(block.text)) for block in blocks(name, **part) if not block.language]
 
-    # The other blocks need systemd; tests/interop/test_three_machines_page.py runs them.
-    (doctor,), _, (verify,), _, _, _, (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,) = (
-        page("docs/operate/runbook.md", end=LOST_PASSWORD)
-    )
-    ((bundle,),) = page("docs/operate/runbook.md", begin="## Asking for help")
+    def runbook(heading, number=0):
+        """Returns the last command of a block, for n1 on this machine."""
+        line = page("docs/operate/runbook.md", begin=f"## {heading}")[number][-1]
+        line = line.replace("paxos-rsm server", "paxos-rsm server --config-file n1.toml")
+        return re.sub("^ssh (-t )?db1 ", "", line).replace("var/lib/paxos-rsm", "var/lib/paxos/n1")
+
+    # tests/interop/test_three_machines_page.py runs the runbook as written, with ssh and systemd.
+    doctor, verify = runbook("When something is wrong"), runbook("A server does not start")
+    force, force_for_good = (runbook("A majority is", number) for number in (1, 2))
+    undelete = runbook("Deleted keys")
+    remove, load = (runbook("Repair or remove", number) for number in (0, 1))
+    bundle = runbook("Asking for help").replace("db1.log", "var/log/paxos/n1.log")
     ((top,),) = page("docs/operate/monitoring.md")
     (regular,), (save,), (status,), trial, (restore,), (bumped,) = page("docs/operate/backup.md")
     members, (replace,), (add,), (join,) = page("docs/operate/members.md")
@@ -190,9 +197,10 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
 
 
 def test_a_lost_root_password_is_reset_on_a_cluster_without_tls(tmp_path):
-    (certify, serve), (reset,) = (
-        typed(block.text) for block in blocks("docs/operate/runbook.md", LOST_PASSWORD, "## Asking for help")
+    page = (
+        (ROOT / "docs/operate/runbook.md").read_text("utf-8").partition(LOST_PASSWORD)[2].replace("\\\n", "")
     )
+    certify, serve, reset = re.findall(r"'cd /etc/paxos-rsm\S* && (paxos-rsm .*?)(?: && chown .*)?'", page)
     with LocalCluster(3) as cluster, PortHolder() as holder:
         port = str(holder.take(1)[0])
         settings = {"endpoints": cluster["n1"].endpoint, "dial_timeout": "1m", "command_timeout": "1m"}
@@ -200,10 +208,10 @@ def test_a_lost_root_password_is_reset_on_a_cluster_without_tls(tmp_path):
             terminal.type("paxos-rsm user add root:lost", "paxos-rsm auth enable", certify)
             cluster["n1"].kill()
             serve = serve.replace("12379", port).replace(
-                "--config-file n1.toml", shlex.join(cluster["n1"].command_line())
+                "--config-file /etc/default/paxos-rsm", shlex.join(cluster["n1"].command_line())
             )
-            rescue, _ = terminal.start(f"exec {serve}")
-            terminal.type(f"echo new | {reset.replace('12379', port)}")
+            rescue, _ = terminal.start(f"cd rescue; exec {serve}")
+            terminal.type(f"cd rescue; echo new | {reset.replace('12379', port)}")
             terminal.kill(rescue)
             cluster["n1"].start()
             assert terminal.type("paxos-rsm --user root:new user list") == "root\n"
