@@ -18,8 +18,6 @@ import sys
 
 from paxos_rsm import AsyncClient
 
-ENDPOINTS = "127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383"
-
 
 async def serve(address: str) -> None:
     """Runs a copy of the service ``hello``, which answers each line with a greeting."""
@@ -33,7 +31,7 @@ async def serve(address: str) -> None:
     host, _, port = address.rpartition(":")
     async with (
         await asyncio.start_server(answer, host, int(port)),
-        AsyncClient(ENDPOINTS) as kv,
+        AsyncClient() as kv,
         kv.group("services/hello", address, ttl_s=5),
     ):
         await asyncio.Event().wait()  # until Ctrl-C
@@ -55,7 +53,7 @@ async def greet(addresses: list[str]) -> str:
 
 async def call() -> None:
     """Sends a request each second, and prints the answers."""
-    async with AsyncClient(ENDPOINTS) as kv, kv.group("services/hello") as copies:
+    async with AsyncClient() as kv, kv.group("services/hello") as copies:
         while True:
             print(await greet(list(copies.members)), flush=True)
             await asyncio.sleep(1)

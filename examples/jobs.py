@@ -17,8 +17,6 @@ from paxos_rsm import AsyncClient, command, query
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.recipes import Queue
 
-ENDPOINTS = "127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383"
-
 
 class Jobs(Queue[str]):
     """Texts to write in capitals, and the results."""
@@ -39,7 +37,7 @@ class Jobs(Queue[str]):
         return self.results
 
 
-async def work(endpoints: Sequence[str] | str, seconds: float = 10) -> None:
+async def work(endpoints: Sequence[str] | None, seconds: float = 10) -> None:
     """Does one job after the other."""
     async with AsyncClient(endpoints) as client:
         jobs: AsyncObject[Jobs] = client.object(Jobs, "jobs")
@@ -54,8 +52,8 @@ async def work(endpoints: Sequence[str] | str, seconds: float = 10) -> None:
 
 async def main(what: str, *texts: str) -> None:
     if what == "work":
-        await work(ENDPOINTS)
-    async with AsyncClient(ENDPOINTS) as client:
+        await work(None)
+    async with AsyncClient() as client:
         jobs = client.object(Jobs, "jobs")
         for text in texts:
             await jobs.call(Jobs.put, text)

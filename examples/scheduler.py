@@ -16,8 +16,6 @@ from datetime import datetime, timedelta
 from paxos_rsm import AsyncClient, Events, Leased, Replicated, command, query
 from paxos_rsm.objects import Seconds
 
-ENDPOINTS = "127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383"
-
 
 @dataclass(frozen=True)
 class Job:
@@ -90,7 +88,7 @@ class Scheduler(Replicated):
         return [job for job in (*self.history, *self.jobs.values()) if job.owner == owner]
 
 
-async def work(endpoints: Sequence[str] | str, do: Callable[[str], Awaitable[str]]) -> None:
+async def work(endpoints: Sequence[str] | None, do: Callable[[str], Awaitable[str]]) -> None:
     async with AsyncClient(endpoints) as client:
         jobs = client.object(Scheduler, "jobs")
         while True:
@@ -112,8 +110,8 @@ async def upper(task: str) -> str:
 
 async def main(owner: str = "", task: str = "", every_s: str = "0") -> None:
     if not owner:
-        await work(ENDPOINTS, upper)
-    async with AsyncClient(ENDPOINTS) as client:
+        await work(None, upper)
+    async with AsyncClient() as client:
         jobs = client.object(Scheduler, "jobs")
         await jobs.call(Scheduler.add, owner, task, float(every_s))
         print(*await jobs.call(Scheduler.of, owner), sep="\n")

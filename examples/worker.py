@@ -20,7 +20,7 @@ import contextlib
 from paxos_rsm import AsyncClient, AsyncHold, Compacted, Compare, Op
 
 
-async def work(name: str, endpoints: str | list[str], ttl_s: int) -> None:
+async def work(name: str, endpoints: str | list[str] | None, ttl_s: int) -> None:
     async def lead(lock: AsyncHold) -> None:
         print(f"{name} leads, with fencing token {lock.fencing_token}", flush=True)
         while True:
@@ -42,7 +42,7 @@ async def work(name: str, endpoints: str | list[str], ttl_s: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description="A worker with standbys.")
     parser.add_argument("name")
-    parser.add_argument("--endpoints", default="127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383")
+    parser.add_argument("--endpoints", help="default: PAXOS_RSM_ENDPOINTS")
     parser.add_argument("--ttl", type=int, default=5, help="seconds until a dead leader is replaced")
     given = parser.parse_args()
     with contextlib.suppress(KeyboardInterrupt):

@@ -64,8 +64,9 @@ async def test_googles_client_uses_operations_through_a_killed_leader(tmp_path):
     assert ended.code == 0, ended.output
 
 
-def test_the_library_of_the_guide_runs(tmp_path):
-    page = (ROOT / "docs/build/grpc-services.md").read_text(encoding="utf-8")
+@pytest.mark.manual
+def test_the_library_of_the_manual_runs(tmp_path):
+    page = (ROOT / "docs/reference/services.md").read_text(encoding="utf-8")
     reading, creating = [each.text for each in all_blocks(page) if "class Library(" in each.text]
     code = [reading, "Reading = Library", creating, "Creating = Library", COMPLETION]
     (tmp_path / "library.py").write_text("\n".join(code))

@@ -1,4 +1,4 @@
-"""The commands and the program of docs/build/other-languages.md. The leader dies after a put whose result is lost."""
+"""The programs of docs/build/other-languages.md. The leader dies after a put whose result is lost."""
 
 import asyncio
 import os
@@ -10,12 +10,16 @@ from functools import partial
 import pytest
 
 from paxos_rsm.lab.local.cluster import LocalCluster
+from tests.integration.services.bank import release
+from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.interop.processes import run
 from tests.interop.programs import ROOT, Unavailable, command
 from tests.manual import blocks
 
-INSTALL, PROGRAM, START = blocks("docs/build/other-languages.md")
+pytestmark = pytest.mark.manual
+
+INSTALL, DEPOSIT, DEPOSITING, PROGRAM, START = blocks("docs/build/other-languages.md")
 PORTS = "2379", "2381", "2383"
 KEY = b"order/1"
 
@@ -87,7 +91,7 @@ async def test_a_put_is_retried_after_the_leader_is_killed_and_runs_once(project
             listener = await asyncio.start_server(partial(relay.relay, server.endpoint), "127.0.0.1", 0)
             await stack.enter_async_context(listener)
             addresses[f"127.0.0.1:{port}"] = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
-        line = " ".join(addresses.get(word, word) for word in START.text.split())
+        line = " ".join(addresses.get(word, word) for word in typed(START.text)[0].split())
         ended, _ = await asyncio.gather(
             run("bash", "-ec", f"cd {project}; exec {line}"), asyncio.to_thread(kill_leader_after_the_put)
         )
@@ -100,3 +104,14 @@ async def test_a_put_is_retried_after_the_leader_is_killed_and_runs_once(project
     assert (first.version, second.version) == (1, 1)
     printed = [each for each in ended.output.splitlines() if not each.startswith("retrying:")]
     assert printed == ["hello", f"order/1 {first.create_revision}", f"order/2 {second.create_revision}"]
+
+
+def test_a_deposit_passes_a_dead_member(project):
+    folder = project / "bank"
+    with LocalCluster(3, machine="bank:Bank", environment=release(folder)) as members:
+        members["n1"].kill()
+        (folder / DEPOSIT.file).write_text(DEPOSIT.text)
+        line, shown = DEPOSITING.text.removeprefix("$ ").split("\n", 1)
+        addresses = {f"127.0.0.1:{port}": each.endpoint for port, each in zip(PORTS, members, strict=True)}
+        words = [addresses.get(word, word) for word in line.split()]
+        assert subprocess.check_output(words, cwd=folder, text=True) == shown

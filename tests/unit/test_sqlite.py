@@ -166,7 +166,7 @@ def test_the_migration_of_the_manual_keeps_the_children_and_their_foreign_key(da
         "insert into shelves values (1, 'poetry'), (2, 'maps')",
         "insert into books values (1), (2)",
     )
-    [block] = blocks("docs/build/sqlite.md", begin="## Migrations", end="## Start")
+    [block] = blocks("docs/build/sqlite.md", begin="## Migrations", end="## Backups")
     exec(block.text, names := {})
     assert b"rows" in database.apply(names["migration"], Position(2, 0))
     assert run(database, "delete from shelves where id = 1", "select * from books") == {"rows": [[2]]}

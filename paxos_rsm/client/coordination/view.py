@@ -172,7 +172,10 @@ class _LiveMapping(Mapping[str, T]):
 
         The callbacks of a view run one after the other, and may use the client. Client runs them in a separate thread.
         AsyncClient runs them in a task, and also accepts coroutine functions. Changes that arrive meanwhile are
-        combined. Exceptions from callbacks are logged. With ``wait=False``, each callback first gets all keys.
+        combined. Exceptions from callbacks are logged.
+
+        With ``wait=False``, a callback's first call reports every key as changed, even if the view had loaded before
+        you added the callback.
         """
         check_callback("callback", callback, "change")
         if inspect.iscoroutinefunction(callback) and isinstance(self, LiveView):

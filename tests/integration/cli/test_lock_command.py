@@ -20,7 +20,6 @@ from paxos_rsm import Client
 from paxos_rsm.util.interpreter import RUN_FLAG
 from tests.integration.command_line import ROOT, TIMEOUT_S, command, of
 from tests.integration.waiting import eventually
-from tests.manual import blocks
 
 WORKER = """sh -c 'trap "" HUP; echo $$ >>pids; exec sleep 600'"""
 """Ignores SIGHUP, or the end of a terminal's session would do the guardian's work."""
@@ -396,24 +395,6 @@ def test_a_leader_with_a_large_proposal_resigns_at_a_hangup(machine):
     leader.send_signal(signal.SIGHUP)
     assert leader.wait(TIMEOUT_S) == -signal.SIGHUP
     assert not machine.kv.range(prefix=machine.name)
-
-
-# ---- the manual ------------------------------------------------------------------------------------------
-
-
-@pytest.mark.manual
-def test_the_commands_of_the_scripts_page_work(machine):
-    *locks, watch, fetch = (block.text for block in blocks("docs/build/scripts.md"))
-    for name, text in (("report.sh", "echo reported"), ("reload.sh", f"{fetch.strip()} >>reloaded")):
-        (machine.folder / name).write_text(f"#!/bin/sh\n{text}\n")
-        (machine.folder / name).chmod(0o755)
-    machine.environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    for line in "".join(locks).splitlines():
-        assert machine.start("sh", "-c", line).communicate(timeout=TIMEOUT_S) == ("reported\n", ""), line
-    machine.environment["PAXOS_RSM_WATCH_REV"] = str(machine.kv.put("app/a", b"a\0b").revision)
-    machine.start("sh", "-c", f"exec {watch}")
-    reloaded = machine.folder / "reloaded"
-    eventually(lambda: reloaded.exists() and reloaded.read_bytes() == b"a\0b\n", "run of the command")
 
 
 def test_grace_outlasts_the_lease_and_the_default_on_a_shutdown(machine):

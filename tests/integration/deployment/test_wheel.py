@@ -18,7 +18,6 @@ from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.manual.reader import Reader
-from tests.manual import blocks
 from tests.support.forms import long_only
 
 
@@ -92,17 +91,12 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
         assert "ModuleNotFoundError" in reader.run("python -c 'import msgspec'")[1]
         reader.read("README.md")
-        assert reader.printed.startswith("OK\ngreeting\nhello\nslot  ballot  entry\n")
-        assert "put greeting (5 bytes)" in reader.printed
-        assert reader.printed.endswith("\nblue\nlocked\ndone\nn: 1\n\nticket 1 for alice\n")
+        assert reader.printed.endswith('{"n": 5}\n')
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
-        servers, program = blocks("docs/start/first-object.md", begin="## 2.", end="## 4.")
-        reader.shell(servers.text)
-        (reader.folder / "shop.py").write_text(reader.here(program.text))
-        assert reader.type("python shop.py") == "3\nnot enough: bolt\n"
-        assert reader.type("python shop.py") == "6\n"
+        reader.read("docs/start/first-object.md", begin="## 2.", end="## 4.")
+        assert reader.type("python bolts.py") == "6\n"
 
 
 @long_only

@@ -13,7 +13,7 @@ from tests.integration.manual.reader import Reader
 from tests.integration.services.bank import CHANNEL_OPTIONS, EXAMPLE, BankStub, copy_example, pb
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
-from tests.manual import ROOT, all_blocks, blocks
+from tests.manual import blocks
 from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
@@ -25,10 +25,7 @@ def test_the_service_port_and_the_front(tmp_path):
     copy_example(tmp_path)
     shutil.copy(EXAMPLE / "front.py", tmp_path)
     generate(tmp_path)
-    owned, member, spend, front, with_token = blocks(PAGE)
-    spent, spent_with_token = (
-        each.text for each in all_blocks((ROOT / PAGE).read_text("utf-8")) if each.language == "text"
-    )
+    owned, member, spend, spent, front, with_token, spent_with_token = blocks(PAGE)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         for file, _, text in (owned, spend, with_token):
             (tmp_path / file).write_text(reader.here(text))
@@ -37,13 +34,12 @@ def test_the_service_port_and_the_front(tmp_path):
         # The page leaves the peer port at its default.
         _, output = reader.start(server + reader.here(" --listen-peer-urls http://127.0.0.1:2380"))
         eventually(lambda: "ready to serve" in output.read_text(), "member")
-        assert reader.type("python spend.py") == spent
+        reader.console(spent.text)
 
-        # One shell types the rest, because the program needs the exported secret.
-        reader.shell(f"{front.text}python with_token.py > printed\nprintf $BANK_SECRET > secret")
-        assert (tmp_path / "printed").read_text() == spent_with_token
+        reader.shell(front.text)
+        reader.console(spent_with_token.text)
 
-        secret, now = (tmp_path / "secret").read_text(), time.time()
+        secret, now = reader.environment["BANK_SECRET"], time.time()
         valid = jwt.encode({"sub": "the-subject", "exp": now + 3600}, secret)
         wrong = jwt.encode({"sub": "the-subject", "exp": now + 3600}, secret[::-1])
         expired = jwt.encode({"sub": "the-subject", "exp": now - 3600}, secret)

@@ -1,7 +1,6 @@
 """Takes the bank through the versions of its page. test_reader.py runs the page's upgrade of a raw state machine."""
 
 import json
-import re
 import signal
 from contextlib import closing
 
@@ -27,9 +26,10 @@ class Operator(Reader):
     def __init__(self, folder, port):
         super().__init__(folder, port)
         copy_example(folder)
-        script, program, self.generating, starts, self.first_calls = ALL_BLOCKS[:5]
-        for each in (script, program):
-            (folder / each.file).write_text(self.here(each.text))
+        script, self.generating, starts, export, self.first_calls = ALL_BLOCKS[:5]
+        (folder / script.file).write_text(self.here(script.text))
+        self.shell(export.text)
+        self.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
         self.lines = {line.split()[2]: line for line in typed(self.here(starts.text))}
         self.members = {}
 
@@ -72,10 +72,6 @@ class Operator(Reader):
             self.start_members(name)
             self.wait_for_members()
 
-    def check(self, calls):
-        printed = self.type("exec 2>/dev/null", *typed(calls.text))  # the client may warn that it reconnects
-        assert printed == re.sub(r"(?m)^\$ .*\n", "", calls.text)
-
 
 @pytest.mark.timeout(600)
 def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
@@ -84,22 +80,22 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         bank.edit()
         bank.start_members(*everyone)
         bank.wait_for_members()
-        bank.check(bank.first_calls)
+        bank.console(bank.first_calls.text)
 
         *fix, refused = blocks(PAGE, begin="## Fix a command", end="## Remove a field")
         bank.edit(*fix)
         bank.upgrade("n1", "n2")
-        assert "cents: 10\n" in bank.type(*typed(refused.text))
+        assert '"cents": "10"' in bank.type(*typed(refused.text))
         bank.upgrade("n3")
         bank.wait_for_text("Cluster version: 2")
-        bank.check(refused)
+        bank.console(refused.text)
 
         retiring, dropped, *deleting, paid = blocks(PAGE, begin="## Remove a field", end="## Change anything")
         for version, diffs, calls in ((3, [retiring], dropped), (4, deleting, paid)):
             bank.edit(*diffs)
             bank.upgrade(*everyone)
             bank.wait_for_text(f"Cluster version: {version}")
-            bank.check(calls)
+            bank.console(calls.text)
 
         *changes, calls = blocks(PAGE, begin="## Change anything", end="## Upgrade a raw")
         eventually(bank.has_equal_states, "equal states")
@@ -110,7 +106,7 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         [warning] = [each.text.strip() for each in ALL_BLOCKS if each.language == "text"]
         bank.wait_for_text(warning)
         assert warning in " ".join(bank.run("paxos-rsm doctor")[1].split())
-        assert "cents: 50" in bank.type("""python call.py GetAccount '{"name": "bob"}'""")
+        assert '"cents": "50"' in bank.type("paxos-rsm call Bank GetAccount name=bob")
 
         bank.stop_members("n1", "n2")  # goes back during the pause
         for name, text in earlier.items():
@@ -118,12 +114,12 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         bank.edit()
         bank.start_members(*everyone)
         bank.wait_for_members()
-        assert "cents: 1" in bank.type("""python call.py Deposit '{"name": " ", "cents": 1}'""")
+        assert '"cents": "1"' in bank.type("paxos-rsm call Bank Deposit 'name= ' cents=1")
 
         eventually(bank.has_equal_states, "equal states")
         bank.stop_members(*everyone)
         bank.edit(*changes)
         bank.start_members(*everyone)
         bank.wait_for_members()
-        bank.check(calls)
+        bank.console(calls.text)
         eventually(bank.has_equal_states, "equal states")

@@ -1,4 +1,4 @@
-"""The commands of docs/build/discovery.md, typed in a folder that has only the example, and what the page promises."""
+"""The recipe for service discovery keeps its promises, in a folder that has only the example."""
 
 import re
 import signal
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.manual
 
 
 def test_callers_reach_only_the_running_instances_of_a_service(tmp_path):
-    ((_, _, commands),) = blocks("docs/build/discovery.md")
+    ((_, _, commands),) = blocks("docs/build/recipes.md", begin="## Service discovery")
     with PortHolder() as holder, closing(Terminal(tmp_path)) as terminal:
         first, *_ = holder.take_row(6)
         one, two = (f"127.0.0.1:{port}" for port in holder.take(2))
@@ -28,11 +28,12 @@ def test_callers_reach_only_the_running_instances_of_a_service(tmp_path):
 
         (tmp_path / "examples").mkdir()
         example = (ROOT / "examples" / "discovery.py").read_text(encoding="utf-8")
-        (tmp_path / "examples" / "discovery.py").write_text(here(example))
+        (tmp_path / "examples" / "discovery.py").write_text(example)
 
         # Starts the cluster, two instances of the service, and a caller.
-        cluster, *programs = typed(here(commands))
-        _, servers = terminal.start(f"exec {cluster} --base-port {first}")
+        programs = typed(here(commands))
+        terminal.environment["PAXOS_RSM_ENDPOINTS"] = here("127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383")
+        _, servers = terminal.start(f"exec paxos-rsm cluster --base-port {first}")
         eventually(lambda: "leader: n" in servers.read_text(), "leader")
         (copy_one, _), (copy_two, _), (_, answers) = (terminal.start(f"exec {line}") for line in programs)
 

@@ -12,14 +12,15 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
-from tests.integration.manual.reader import OUTPUT, Reader
+from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
-RECIPES = {each.file: each.text for each in blocks("docs/build/embedding.md", begin="## An outbox")}
+PAGE = "docs/build/embedding.md"
+RECIPES = {each.file: each.text for each in blocks(PAGE, begin="## An outbox", end="## Without asyncio")}
 STARTS = dict(zip(("n1", "n2", "n3"), typed(RECIPES.pop("")), strict=True))
 
 
@@ -28,7 +29,6 @@ def reader(tmp_path):
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(8)[0])) as reading:
         for file, text in RECIPES.items():
             (tmp_path / file).write_text(text.replace("2379", str(reading.port)))
-        (tmp_path / "threaded.py").write_text(reading.here(RECIPES["threaded.py"]))
         yield reading
 
 
@@ -138,12 +138,11 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
 
 
 def test_the_first_program_needs_no_other_page(reader):
-    [program] = blocks("docs/build/embedding.md", end="## An outbox")
-    (reader.folder / "embedded.py").write_text(reader.here(program.text))
-    assert f"leading\n{OUTPUT.search(program.text)[1]}\nnot leading\n" in reader.type("python embedded.py")
+    reader.read(PAGE, end="## An outbox")
+    assert "b'10'" in reader.type("python embedded.py")
 
 
 def test_a_program_without_asyncio(reader):
-    assert OUTPUT.search(RECIPES["threaded.py"])[1] in reader.type("python threaded.py")
+    reader.read(PAGE, begin="## Without asyncio")
     edit(reader.folder / "outbox.py", "+= 1", "+= 10")
     assert "b'11'" in reader.type("python threaded.py")

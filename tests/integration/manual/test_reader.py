@@ -13,7 +13,7 @@ from paxos_rsm.testing import PortHolder, simulate
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
-from tests.manual import blocks
+from tests.manual import ROOT, all_blocks, blocks
 
 pytestmark = pytest.mark.manual
 
@@ -28,34 +28,62 @@ def reader(tmp_path, monkeypatch):
         reading.close()
 
 
-def test_the_pages_in_their_order(reader):
-    reader.read("README.md")
-    assert "n: 1\n" in reader.printed
-    assert "ticket 1 for alice" in reader.printed
-    reader.read("docs/start/tutorial.md", end="## 6.")
-    eventually(lambda: "HELLO" in reader.type("paxos-rsm get done/1"), "result of the worker")
+@pytest.mark.parametrize(
+    "page",
+    [
+        "README.md",
+        "docs/start/tutorial.md",
+        "docs/build/command-line.md",
+        "docs/build/state-machines.md",
+        "docs/build/deadlines.md",
+        "docs/build/large-states.md",
+        "docs/start/first-object.md",
+        "docs/build/objects.md",
+        "docs/build/object-rules.md",
+        "docs/build/ready-made-objects.md",
+        "docs/build/changing-a-class.md",
+    ],
+)
+def test_a_page_prints_what_it_shows(reader, page):
+    reader.read(page)
+    assert reader.printed
+
+
+def test_the_guides_to_the_client_share_a_cluster(reader):
     reader.read("docs/build/client.md")
+    assert reader.here(blocks("docs/start/tutorial.md")[1].text) in reader.cluster_output.read_text()
+    reader.read("docs/reference/client.md")
     reader.read("docs/build/watches.md")
     reader.read("docs/build/locks.md")
     reader.read("docs/build/leaders.md")
-    reader.read("docs/start/first-object.md")
-    reader.read("docs/build/objects.md")
-    reader.read("docs/build/object-rules.md")
-    reader.read("docs/build/ready-made-objects.md")
-    assert reader.type("paxos-rsm call outbox size").strip() == "0"
-    reader.read("docs/build/changing-a-class.md")
 
 
-def test_the_tutorial_ends_with_a_state_machine_and_the_guide_starts_over(reader):
-    reader.read("docs/start/tutorial.md", begin="## 6.")
-    assert reader.printed.split() == ["5", "7"]
-    reader.read("docs/build/state-machines.md", end="## Rules")
+def test_the_scripts(reader):
+    page = "docs/build/scripts.md"
+    reader.start_cluster("paxos-rsm cluster")
+    reader.read(page, end="## Run a command on each change")
+    script, watch, fetch = blocks(page, begin="## Run a command on each change")
+    [shown] = [each.text for each in all_blocks((ROOT / page).read_text("utf-8")) if each.language == "text"]
+    (reader.folder / script.file).write_text(script.text + fetch.text)
+    with Client(f"127.0.0.1:{reader.port}", timeout_s=60) as kv:
+        reader.environment["PAXOS_RSM_WATCH_REV"] = str(kv.put("app/mode", "fast").revision)
+        _, output = reader.start(watch.text)
+        eventually(lambda: output.read_text() == f"{shown}fast\n", "run of the script")
+        kv.put("app/binary", b"a\0b")
+        eventually(lambda: output.read_text().endswith("is now \na\0b\n"), "fetched value")
+
+
+def test_the_machines_of_the_guides_pass_the_simulator():
+    for page, name in (("deadlines", "Seat"), ("large-states", "Journal")):
+        exec(blocks(f"docs/build/{page}.md")[0].text, names := {})
+        simulate(names[name], lambda rnd: b"%d" % rnd.randrange(3000), seeds=1, events=400, hash_seeds=())
 
 
 def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     page = "docs/build/sqlite.md"
     reader.read(page, end="## Start")
-    script, starts, filling = blocks(page, begin="## Start", end="## Backups")
+    reader.read(page, begin="## Test it", end="## Backups")
+    script, starts, filling = blocks(page, begin="## Start", end="## Test it")
     upgrade, expiring = blocks("docs/build/changing-code.md", begin="## Upgrade a raw")
 
     def wait_for_all():
@@ -70,7 +98,7 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     (reader.folder / script.file).write_text(reader.here(script.text))
     members = {line: reader.start(f"exec {line}")[0] for line in typed(reader.here(starts.text))}
     wait_for_all()
-    assert reader.type(*typed(reader.here(filling.text))) == re.sub(r"(?m)^\$ .*\n", "", filling.text)
+    reader.console(filling.text)
 
     (reader.folder / upgrade.file).write_text(upgrade.text)
     for line, member in members.items():
@@ -92,22 +120,9 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
 
 
 def test_a_state_machine_with_a_running_digest():
-    [tally] = blocks("docs/build/state-machines.md", begin="## Rules")
+    [tally] = blocks("docs/reference/state-machines.md")
     exec(tally.text, names := {})
     simulate(names["Tally"], lambda rnd: rnd.randbytes(1), seeds=1, events=200, hash_seeds=())
-
-
-def test_the_command_line_prints_what_its_page_shows(reader):
-    reader.read("docs/start/tutorial.md", end="## 2.")  # leaves a key behind
-    for file, _, block in blocks("docs/build/command-line.md"):
-        if file:
-            (reader.folder / file).write_text(block)
-        elif block.startswith("$ "):
-            assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
-        else:
-            reader.shell(block)
-    reader.read("docs/build/client.md")
-    reader.read("docs/build/watches.md")
 
 
 def test_the_slot_log(reader):
@@ -133,6 +148,7 @@ def test_the_simulators(reader):
 
 
 def test_the_fixtures_for_pytest(reader):
-    page = blocks("docs/build/testing.md", end="## Simulate a program")
+    reader.read("docs/build/testing.md", end="A server also has")
+    page = blocks("docs/build/testing.md", begin="A server also has", end="## Simulate a program")
     (reader.folder / "test_page.py").write_text("\n".join(block.text for block in page))
-    assert "7 passed" in reader.type("python -m pytest -q test_page.py")
+    assert "6 passed" in reader.type("python -m pytest -q test_page.py")

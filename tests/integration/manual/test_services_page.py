@@ -6,7 +6,6 @@ import pytest
 
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
-from tests.integration.services.bank import NEW_FIELD, copy_example, edited
 from tests.manual import ROOT, all_blocks
 from tests.support.protos import generate
 
@@ -17,18 +16,15 @@ PAGE = "docs/build/grpc-services.md"
 
 @pytest.mark.timeout(300)
 def test_from_the_proto_to_a_refused_change(tmp_path):
-    copy_example(tmp_path)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
-        reader.read(PAGE, end="## Retry")
-        assert 'name: "bob"\ncents: 30' in reader.printed
-        assert "call bank.Bank/Transfer" in reader.printed
+        reader.read(PAGE)
+        assert "call shop.Stock/Sell" in reader.type("paxos-rsm log")
         reader.stop_cluster()
-        reader.read(PAGE, begin="## Rules", end="## Deploy")
-        assert "2 passed" in reader.printed
 
-        (tmp_path / "bank.proto").write_text(edited("bank.proto", NEW_FIELD))
+        proto = tmp_path / "stock.proto"
+        proto.write_text(proto.read_text().replace("left = 3;", "left = 3; string note = 4;"))
         generate(tmp_path)
-        _, refusal = reader.run(f"paxos-rsm cluster --machine bank:Bank --base-port {reader.port}")
+        _, refusal = reader.run(f"paxos-rsm cluster --machine stock:Stock --base-port {reader.port}")
         assert "code_version" in refusal
         assert "--fresh" in refusal
 
@@ -36,10 +32,8 @@ def test_from_the_proto_to_a_refused_change(tmp_path):
 def test_a_list_and_a_watch(tmp_path):
     page = "docs/build/grpc-streams.md"
     found = all_blocks((ROOT / page).read_text("utf-8"))
-    (output,) = [each.text for each in found if each.language == "text"]
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(page)
-        assert output in reader.printed
 
         reader.stop_cluster()
         with open(tmp_path / "feed.py", "a") as code:
