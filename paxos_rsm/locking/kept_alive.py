@@ -308,7 +308,8 @@ class KeptAlive(abc.ABC):
     def _expiry_reason(self) -> str:
         """Explains why the lease has run out, including any long pause of this process."""
         why = f"no keep-alive of it was acknowledged within its {self.ttl_s:.15g} s"
-        late_s = self._late_s + max(steady_s() - self._deadline, 0)
+        # Both terms can measure the same pause.
+        late_s = max(self._late_s, steady_s() - self._deadline)
         if late_s > self.ttl_s * KEEP_ALIVE_SHARE:
             why += (
                 f". This process was paused for {late_s:.1f} s, or code kept its event loop or the GIL busy"

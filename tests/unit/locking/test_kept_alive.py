@@ -97,6 +97,16 @@ async def test_a_loss_blames_the_process_only_if_its_timers_were_late():
             assert ("GIL" in str(lease.loss())) == bool(late_s)
 
 
+async def test_a_pause_beyond_the_deadline_is_counted_once(monkeypatch):
+    now_s = steady_s()
+    monkeypatch.setattr(kept_alive, "steady_s", lambda: now_s)
+    async with FakeLease() as lease:
+        now_s += 8
+        lease._timers_were_late(8, has_slept=False)
+        with pytest.raises(LeaseLost, match=r" 8\.0 s"):
+            lease.check()
+
+
 async def test_leases_that_were_granted_at_different_times_are_renewed_together():
     """Renewal times are rounded to a grid of 0.3 s, so grants that are 40 ms apart share one."""
     whole = asyncio.get_running_loop().time() // 0.3 * 0.3
