@@ -42,6 +42,16 @@ def test_fresh_is_suggested_only_if_it_helps(tmp_path):
         assert reader.type("paxos-rsm submit 5").strip() == "5"
 
 
+def test_the_terminal_warns_when_an_edit_drops_an_attribute(tmp_path):
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(2)[0])) as reader:
+        source = tmp_path / "examples/inventory.py"
+        for attribute, warnings in (("stock", 0), ("stored", 1)):
+            source.write_text(source.read_text().replace("stock", attribute))
+            reader.start_cluster("paxos-rsm cluster --size 1 --object shop=examples.inventory:Inventory")
+            assert reader.type("paxos-rsm call shop add bolt 3 --command-timeout 1m") == "3\n"
+            assert min(1, reader.cluster_output.read_text().count("dropped")) == warnings
+
+
 def test_the_crash_of_a_raw_machine_is_printed_once(tmp_path):
     (tmp_path / "broken.py").write_text(BROKEN)
     paxos_rsm = [sys.executable, "-m", "paxos_rsm"]
