@@ -32,7 +32,7 @@ def test_the_service_port_and_the_front(tmp_path):
         *certificates, server = typed(reader.here(member.text))
         reader.type(*certificates)
         # The page leaves the peer port at its default.
-        _, output = reader.start(server + reader.here(" --listen-peer-urls http://127.0.0.1:2380"))
+        process, output = reader.start(server + reader.here(" --listen-peer-urls http://127.0.0.1:2380"))
         eventually(lambda: "ready to serve" in output.read_text(), "member")
         reader.console(spent.text)
 
@@ -55,6 +55,7 @@ def test_the_service_port_and_the_front(tmp_path):
                 assert raised.value.code() == grpc.StatusCode.UNAUTHENTICATED
             assert deposit(valid) == 1
 
+        reader.kill(process)  # so that no file disappears while it is read
         files = [output, *(tmp_path / "secured.paxos").rglob("*")]
         written = b"".join(each.read_bytes() for each in files if each.is_file())
         assert b"the-subject" in written

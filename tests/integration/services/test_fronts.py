@@ -11,7 +11,7 @@ import pytest
 from grpc import StatusCode
 from h2.config import H2Configuration
 from h2.connection import H2Connection
-from h2.events import DataReceived, ResponseReceived, StreamEnded, TrailersReceived
+from h2.events import DataReceived, ResponseReceived, StreamEnded, StreamReset, TrailersReceived
 
 from paxos_rsm import AsyncClient, Client
 from paxos_rsm.grpcio import ServiceChannel, add_service_to_server
@@ -162,6 +162,8 @@ def add_with_h2(address, *headers):
                         answered.update(event.headers)
                     case DataReceived():
                         body += event.data
+                    case StreamReset():  # the refusal of grpcio 1.76
+                        return "INTERNAL"
                     case StreamEnded():
                         (code,) = (
                             each for each in StatusCode if each.value[0] == int(answered[b"grpc-status"])

@@ -4,6 +4,7 @@ The tests use one cluster. Each continues where the previous one ended.
 """
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -45,7 +46,11 @@ def write(cluster, count):
 
 def disk_bytes(directory):
     """Returns the size of all files below the directory."""
-    return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
+    total = 0
+    for path in directory.rglob("*"):
+        with suppress(FileNotFoundError):  # the server may delete the file meanwhile
+            total += path.stat().st_size if path.is_file() else 0
+    return total
 
 
 def a_follower(cluster):
