@@ -202,6 +202,14 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.wait_until_well()
     assert "root" in reader.type("paxos-rsm --user root:new user list")
 
+    # A copy of a directory has a value that the cluster lacks.
+    copy, serve, compare = runbook("Old copies and forked logs", "## States")
+    reader.type(f"{copy}paxos-rsm put app/greeting changed --command-timeout 1m")
+    with reader.in_another_terminal(serve):
+        reader.wait_for(compare, "update app/greeting")
+    reader.type(f"paxos-rsm import rejected.json\n{resume}")
+    reader.wait_until_well()
+
     # A machine burns down, and its successor has another address.
     reader.buy("db2")
     reader.wait_for("paxos-rsm doctor", "db2 does not answer")

@@ -225,7 +225,7 @@ print(web.makefile().read())
 
 def test_the_manuals_unit_for_a_web_application_serves_and_reloads(host, ports):
     pytest.importorskip("gunicorn")
-    theatre, _, _, hooks, _ = (block.text for block in blocks("docs/build/web-applications.md"))
+    theatre, *_, hooks, _ = (block.text for block in blocks("docs/build/web-applications.md"))
     host.add_user("theatre")
     host.install("/opt/theatre/bin/gunicorn", "gunicorn")
     # The server ends at once after the last process, not seconds later.

@@ -1,7 +1,9 @@
-"""The programs in docs/build/web-applications.md work. FastAPI and Flask are replaced by small fakes."""
+"""The programs in docs/build/web-applications.md work. One test replaces FastAPI and Flask by small fakes."""
 
+import re
 import socket
-from contextlib import closing
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 
 import pytest
 
@@ -56,7 +58,7 @@ except Taken:
 
 
 def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp_path):
-    theatre, asynchronous, threaded, gunicorn, _ = (
+    theatre, asynchronous, _, _, threaded, gunicorn, _ = (
         block.text for block in blocks("docs/build/web-applications.md")
     )
     with PortHolder() as holder:
@@ -81,3 +83,25 @@ def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp
                 return probe.connect_ex(("127.0.0.1", clients)) != 0
 
         eventually(has_ended, "end of the server")
+
+
+def test_two_workers_of_uvicorn_answer_the_request_of_the_page(tmp_path):
+    theatre, api, start, request, *_ = blocks("docs/build/web-applications.md")
+    (tmp_path / theatre.file).write_text(theatre.text.replace('"}))', '"}), linger_s=0.1)'))
+    (tmp_path / api.file).write_text(api.text)
+    path, shown = re.fullmatch(r".*:8000(\S+)'\n(.*)\n", request.text).groups()
+    with PortHolder() as holder:
+        clients, peers, web = holder.take(3)
+        urls = {
+            "listen_client_urls": f"http://127.0.0.1:{clients}",
+            "listen_peer_urls": f"http://127.0.0.1:{peers}",
+        }
+
+        def post():
+            with suppress(ConnectionError), closing(HTTPConnection("127.0.0.1", web)) as connection:
+                connection.request("POST", path)
+                return connection.getresponse().read().decode()
+
+        with closing(Terminal(tmp_path, **urls)) as terminal:
+            terminal.start(start.text.replace("8000", str(web)))
+            assert eventually(post, "answer") == shown

@@ -141,6 +141,14 @@ def test_the_first_program_needs_no_other_page(reader):
     reader.read(PAGE, end="## An outbox")
     assert "b'10'" in reader.type("python embedded.py")
 
+    # SIGTERM takes a snapshot, so changed code starts.
+    process, output = reader.start("exec python member.py")
+    eventually(lambda: "serving" in output.read_text(), "member")
+    process.terminate()
+    assert process.wait() == 0
+    edit(reader.folder / "examples/counter.py", "+= int(command)", "+= 10 * int(command)")
+    assert "b'60'" in reader.type("python embedded.py")
+
 
 def test_a_program_without_asyncio(reader):
     reader.read(PAGE, begin="## Without asyncio")

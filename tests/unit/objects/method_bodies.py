@@ -22,7 +22,11 @@ from tests.unit.objects.rounds import AT, with_effects
 
 EQUAL, REFUSED, LISTED, WRONG = "equal", "refused", "listed", "wrong"
 # The differences that the manual lists, in its words.
-TWO_PLACES, OLD_NAME, OWN_LIST = "Storing it twice", "misses later changes", "that your code has made"
+TWO_PLACES, OLD_NAME, OWN_LIST = (
+    "one collection in two places",
+    "misses later changes",
+    "that your code has made",
+)
 
 
 class Colour(Enum):

@@ -8,7 +8,7 @@ import pytest
 from tests.support.forms import short_or_long
 from tests.unit.objects.method_bodies import EQUAL, LISTED, REFUSED, body_of, text_of, verdict
 
-RULES = Path(__file__).parents[3] / "docs/build/object-rules.md"
+RULES = Path(__file__).parents[3] / "docs/reference/objects.md"
 
 
 @pytest.mark.slow
