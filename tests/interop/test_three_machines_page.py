@@ -203,11 +203,11 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     assert "root" in reader.type("paxos-rsm --user root:new user list")
 
     # A copy of a directory has a value that the cluster lacks.
-    copy, serve, compare = runbook("Old copies and forked logs", "## States")
+    copy, serve, compare, clean = runbook("Old copies and forked logs", "## States")
     reader.type(f"{copy}paxos-rsm put app/greeting changed --command-timeout 1m")
     with reader.in_another_terminal(serve):
         reader.wait_for(compare, "update app/greeting")
-    reader.type(f"paxos-rsm import rejected.json\n{resume}")
+    reader.type(f"paxos-rsm import rejected.json\n{clean}ssh db1 systemctl start paxos-rsm")
     reader.wait_until_well()
 
     # A machine burns down, and its successor has another address.
