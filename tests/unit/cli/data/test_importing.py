@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sys
 
 import pytest
 
@@ -162,6 +163,7 @@ def test_flatten_makes_folders_of_objects_and_text_of_lists(server):
 
 
 def test_flatten_refuses_an_ambiguous_file(server):
+    depth = 800 if sys.version_info < (3, 12) else 1_200  # the parser accepts it, but the import cannot
     for text, words in {
         '{"a": {"b": 1}, "a/b": 1}': "duplicate key 'a/b'",
         '{"a": {"b": 1}, "a": {"c": 1}}': "duplicate key 'a'",
@@ -169,7 +171,7 @@ def test_flatten_refuses_an_ambiguous_file(server):
         '{"a": {"base64": 1234}}': "base64",
         '{"a": [NaN]}': "NaN",
         '{"a": ["\\ud800"]}': "escape",
-        '{"a": ' + "[" * 800 + "]" * 800 + "}": "nested",
+        '{"a": ' + "[" * depth + "]" * depth + "}": "nested",
     }.items():
         assert words in refused("import", "-", "--flatten", stdin=text, code=3), text[:80]
 

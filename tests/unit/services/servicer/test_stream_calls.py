@@ -174,8 +174,11 @@ async def test_a_waiting_watch_ends_when_its_client_follows_a_restored_cluster()
 
 @pytest.mark.slow
 async def test_an_abandoned_stream_is_freed_without_the_garbage_collector():
+    def calls():
+        return {each for each in gc.get_objects() if type(each) is ServerCall and each.path == READ}
+
     async with staged(Feed(count=1)) as stage:
-        gc.collect()
+        earlier = calls()  # the traceback of another test can hold one
         gc.disable()
         try:
             for generator in (watching, lambda *run: listing(*run, size_bytes=600_000)):
@@ -185,6 +188,6 @@ async def test_an_abandoned_stream_is_freed_without_the_garbage_collector():
                 await stream.aclose()
                 stage.machine.count = 10
             await settle()
-            assert not [each for each in gc.get_objects() if type(each) is ServerCall and each.path == READ]
+            assert not calls() - earlier
         finally:
             gc.enable()
