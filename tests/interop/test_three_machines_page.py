@@ -200,7 +200,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
         reader.wait_for(f"echo new | {reset}", "Password updated")
     reader.type(resume)
     reader.wait_until_well()
-    assert "root" in reader.type("paxos-rsm --user root:new user list")
+    assert "no password user" in reader.type("paxos-rsm --user root:new user list", 1), "as the runbook says"
 
     # A copy of a directory has a value that the cluster lacks.
     copy, serve, compare, clean = runbook("Old copies and forked logs", "## States")
