@@ -1,7 +1,4 @@
-"""Runs ``paxos-rsm demo``, and saves its output as the README's picture::
-
-python -m tools.demo_picture [FILE]
-"""
+"""Saves the output of ``paxos-rsm demo`` as the README's picture. Run it with ``python -m tools.demo_picture``."""
 
 import io
 import os
@@ -41,4 +38,4 @@ def picture() -> str:
 
 
 if __name__ == "__main__":
-    Path(*sys.argv[1:] or [PICTURE]).write_text(picture(), encoding="utf-8")
+    PICTURE.write_text(picture(), encoding="utf-8")
