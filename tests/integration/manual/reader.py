@@ -13,7 +13,7 @@ ENDLESS = re.compile("paxos-rsm (log --follow|watch)")
 ELSEWHERE = {"make": "", "grpcurl": "grpcurl", "pip": ""}
 """Commands that need other programs, the whole repository or a package index."""
 OUTPUT = re.compile(r"^ *print\(.*\) +# (.*)$", re.MULTILINE)
-VARYING = re.compile(r"(?<=token )\d+|(?<=passed in ).*")
+VARYING = re.compile(r"(?<=token )\d+|(?<=passed in ).*| +(?=\[100%])")
 """The parts of an output that differ between runs."""
 
 
@@ -28,9 +28,10 @@ class Reader(Terminal):
         self.printed = ""
 
     def here(self, text):
-        """Returns the text with the ports of this test."""
+        """Returns the text with the ports and intervals of this test."""
         urls = 'listen_client_urls=("http://127.0.0.1:2379",), listen_peer_urls=("http://127.0.0.1:2380",)'
         text = text.replace("ServerConfig(", f"ServerConfig({urls}, ")
+        text = text.replace("--every 1h", "--every 876000h")  # no interval ends during a test
         return re.sub(r"\b23(79|8[0-4])\b", lambda found: str(self.port + int(found[0]) - 2379), text)
 
     def start_cluster(self, line):

@@ -15,7 +15,7 @@ from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.manual import ROOT, all_blocks, blocks
 
-pytestmark = pytest.mark.manual
+pytestmark = [pytest.mark.manual, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
