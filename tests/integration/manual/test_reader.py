@@ -15,7 +15,7 @@ from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.manual import ROOT, all_blocks, blocks
 
-pytestmark = [pytest.mark.manual, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.manual
 
 
 @pytest.fixture
@@ -33,7 +33,6 @@ def reader(tmp_path, monkeypatch):
     [
         "README.md",
         "docs/start/tutorial.md",
-        "docs/build/command-line.md",
         "docs/build/state-machines.md",
         "docs/build/deadlines.md",
         "docs/build/large-states.md",
@@ -56,6 +55,34 @@ def test_the_guides_to_the_client_share_a_cluster(reader):
     reader.read("docs/build/watches.md")
     reader.read("docs/build/locks.md")
     reader.read("docs/build/leaders.md")
+
+
+def test_the_command_line_prints_exactly_what_its_page_shows(reader):
+    """This includes standard error, and the order of all lines."""
+    for file, language, block in blocks("docs/build/command-line.md"):
+        if file:
+            (reader.folder / file).write_text(block)
+        elif language == "console":
+            assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
+        else:
+            reader.shell(block)
+
+
+def test_the_example_workers_find_the_cluster_in_the_environment(reader):
+    def is_done(line):
+        return "HELLO" in reader.type(line)
+
+    reader.start_cluster("paxos-rsm cluster --size 1 --object jobs=examples.jobs:Jobs")
+    reader.start("python examples/worker.py alice & python examples/jobs.py work")
+    reader.type("paxos-rsm put jobs/1 hello", "python examples/jobs.py add hello")
+    eventually(lambda: is_done("paxos-rsm get done/1") and is_done("python examples/jobs.py"), "results")
+
+    reader.start_cluster(
+        "paxos-rsm cluster --size 1 --data-dir later --object jobs=examples.scheduler:Scheduler"
+    )
+    assert "hello" in reader.type("python examples/scheduler.py anna hello")
+    reader.start("python examples/scheduler.py")
+    eventually(lambda: is_done("paxos-rsm call jobs of anna"), "result")
 
 
 def test_the_scripts(reader):
