@@ -66,6 +66,8 @@ class KvWorkload:
         """Whether commands have users, who change permissions."""
         self.has_rules = False
         """Whether servers set rules, so that the store gets full and some transactions are too large."""
+        self.grants = 0.0
+        """Share of commands that grant a lease beyond the shared ones, which is left to expire."""
         self._armed: dict[int, tuple[int, int, int]] = {}
         """By lease: its TTL, the number of its last arming, and when the first server executed that."""
         self.clock: Callable[[], int] = lambda: 0
@@ -96,6 +98,8 @@ class KvWorkload:
         """Draws a command. More than half of them are puts, and all values are unique."""
         key, value = self._key(rnd), b"%d/%d" % (client, number)
         draw = rnd.random()
+        if self.grants and rnd.random() < self.grants:
+            return encode_command(t.LeaseGrant(rnd.randint(1, 3), LEASES + rnd.randint(1, 1_000)))
         if self.has_rules and rnd.random() < 0.1:
             large = t.Txn(success=(t.Range(key), t.Range(key), t.Range(key), t.Put(key, value)))
             return encode_command(large if draw < 0.5 else t.Put(COMPACTOR_KEY, value))

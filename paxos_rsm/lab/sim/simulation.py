@@ -106,6 +106,7 @@ class Simulation:
         if isinstance(self.workload, KvWorkload):
             self.workload.has_users = self.scenario.users > 0
             self.workload.has_rules = self.scenario.rules > 0
+            self.workload.grants = self.scenario.grants
             self.workload.clock = lambda: env.now
             self.workload.units_per_s = 1000 / self.scenario.replica.tick_ms * min(self.scenario.tick_units)
         self._healed_in_ticks = 0
