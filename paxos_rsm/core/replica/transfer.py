@@ -228,6 +228,15 @@ class Transfer:
                 return
         self._request_parts()
 
+    def abandon_older(self, peer: NodeId, at_least: Slot) -> None:
+        """Ends another peer's transfer of a snapshot before ``at_least``, which would only lead to a second fetch.
+
+        A fetch that has not received its first part stays, so that each peer gets enough time to answer.
+        """
+        fetch = self._fetch
+        if fetch is not None and fetch.peer != peer and fetch.slot < at_least and fetch.written < fetch.size:
+            self._give_up()
+
     def _request_parts(self) -> None:
         """Requests as many further parts as the window allows. A new fetch requests only the first part."""
         fetch = self._fetch

@@ -22,6 +22,12 @@ def test_a_renewal_leaves_a_congested_connection_before_it_counts_as_late():
     assert not failures, told(failures)
 
 
+@pytest.mark.slow
+def test_a_member_fetches_one_snapshot_although_a_follower_first_offers_an_older_one():
+    failures = play(["overload"], [1270004]).failures
+    assert not failures, told(failures)
+
+
 def test_an_observer_may_be_told_of_the_same_leader_twice_but_not_of_a_former_one():
     assert are_in_order([(3, "a"), (3, "a"), (5, "b")])
     assert not are_in_order([(3, "a"), (5, "b"), (3, "a")])

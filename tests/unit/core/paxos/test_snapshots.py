@@ -181,9 +181,26 @@ def test_a_reply_from_a_log_that_starts_later_names_whom_to_ask_for_a_snapshot()
     cluster = Cluster(3)
     cluster.elect()
     cluster.calm()
-    node = cluster.node(3)
     cluster.hand(2, 3, CatchUpReply(OLD, (), 90, compacted_through=80))
-    assert cluster.hosts[3].wants == (2, node.decided_through + 1)
+    assert cluster.hosts[3].wants == (2, 80)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_snapshot_need_not_cover_slots_that_were_decided_here_during_its_transfer(seed):
+    """Otherwise each new leader would restart a slow transfer."""
+    draw, node, decided = random.Random(seed), server(), set()
+    for _ in range(60):
+        slots, through = draw.sample(range(10, 40), 2), draw.randint(5, 40)
+        decided.update(slots)
+        node.step(2, CatchUpReply(OLD, tuple((slot, Noop()) for slot in slots), 50, through))
+        assert node.ready().fetch_snapshot == (2, max(set(range(through + 1)) - decided))
+
+
+def test_a_reply_that_arrives_just_before_an_install_starts_no_second_fetch():
+    node = server()
+    node.step(2, CatchUpReply(OLD, (), 12, compacted_through=8))
+    node.install(BASE)
+    assert node.ready().fetch_snapshot is None
 
 
 @pytest.mark.parametrize("slow", [False, True])
@@ -207,7 +224,7 @@ def test_a_leader_that_cannot_decide_what_another_has_compacted_gives_up_and_tak
         if not node.proposer.leading:
             break
     assert not node.proposer.leading
-    assert cluster.hosts[leader].wants == (other, slot)
+    assert cluster.hosts[leader].wants == (other, slot + 2)
 
 
 def test_a_compacted_slot_is_not_voted_on_again():

@@ -187,6 +187,22 @@ def test_a_partial_snapshot_that_is_too_old_is_not_resumed(transfer):
     assert transfer.take()[0] == [Envelope(B, FetchSnapshot(91, 0))]
 
 
+@pytest.mark.parametrize(
+    ("peer", "at_least", "written", "moves"),
+    [(3, 91, 300, True), (3, 90, 300, False), (B, 91, 300, False), (3, 91, 700, False), (3, 91, 0, False)],
+    ids=["too old", "new enough", "same peer", "complete", "not begun"],
+)
+def test_a_fetch_moves_to_a_peer_that_lacks_the_log_after_its_snapshot(
+    transfer, peer, at_least, written, moves
+):
+    transfer.resume(90, 700, written)
+    transfer.want(B, 50)
+    transfer.take()
+    transfer.abandon_older(peer, at_least)
+    transfer.want(peer, at_least)
+    assert transfer.take()[0] == ([Envelope(peer, FetchSnapshot(at_least, 0))] if moves else [])
+
+
 def test_a_fetch_restarts_with_the_newer_snapshot_if_its_own_is_gone():
     pair = Pair(rate=PART_BYTES)
     pair.b.give(90, content(9))
