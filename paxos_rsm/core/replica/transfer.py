@@ -229,12 +229,18 @@ class Transfer:
         self._request_parts()
 
     def abandon_older(self, peer: NodeId, at_least: Slot) -> None:
-        """Ends another peer's transfer of a snapshot before ``at_least``, which would only lead to a second fetch.
+        """Ends another peer's transfer of a snapshot before ``at_least``, which would probably need a second fetch.
 
-        A fetch that has not received its first part stays, so that each peer gets enough time to answer.
+        Only a fetch in its first quarter ends, so that changing leaders waste little. One whose size is still unknown
+        stays, so that each peer gets time to answer.
         """
         fetch = self._fetch
-        if fetch is not None and fetch.peer != peer and fetch.slot < at_least and fetch.written < fetch.size:
+        if (
+            fetch is not None
+            and fetch.peer != peer
+            and fetch.slot < at_least
+            and 4 * fetch.written < fetch.size
+        ):
             self._give_up()
 
     def _request_parts(self) -> None:

@@ -187,7 +187,6 @@ def test_a_reply_from_a_log_that_starts_later_names_whom_to_ask_for_a_snapshot()
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_snapshot_need_not_cover_slots_that_were_decided_here_during_its_transfer(seed):
-    """Otherwise each new leader would restart a slow transfer."""
     draw, node, decided = random.Random(seed), server(), set()
     for _ in range(60):
         slots, through = draw.sample(range(10, 40), 2), draw.randint(5, 40)

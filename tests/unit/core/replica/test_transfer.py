@@ -189,8 +189,8 @@ def test_a_partial_snapshot_that_is_too_old_is_not_resumed(transfer):
 
 @pytest.mark.parametrize(
     ("peer", "at_least", "written", "moves"),
-    [(3, 91, 300, True), (3, 90, 300, False), (B, 91, 300, False), (3, 91, 700, False), (3, 91, 0, False)],
-    ids=["too old", "new enough", "same peer", "complete", "not begun"],
+    [(3, 91, 174, True), (3, 90, 100, False), (B, 91, 100, False), (3, 91, 175, False), (3, 91, 0, False)],
+    ids=["too old", "new enough", "same peer", "a quarter done", "not begun"],
 )
 def test_a_fetch_moves_to_a_peer_that_lacks_the_log_after_its_snapshot(
     transfer, peer, at_least, written, moves
