@@ -47,7 +47,7 @@ FIELDS = {
     "Decisions": Fields(
         "_watermark_ballot _watermark _requests _silent_peer",
         constant="_core",
-        unused="_progress_at _backoff_ticks",
+        unused="_progress_at _backoff_ticks _known_decided",
     ),
     "ChunkRequests": Fields(
         "peer _chunk_slots _unrequested _in_flight _sent", constant="_chunk_bytes round_trip_ticks _window"
