@@ -67,7 +67,7 @@ class KvWorkload:
         self.has_rules = False
         """Whether servers set rules, so that the store gets full and some transactions are too large."""
         self.grants = 0.0
-        """Share of commands that grant a lease beyond the shared ones, which is left to expire."""
+        """Share of commands that grant an extra lease. No client renews or revokes it."""
         self._armed: dict[int, tuple[int, int, int]] = {}
         """By lease: its TTL, the number of its last arming, and when the first server executed that."""
         self.clock: Callable[[], int] = lambda: 0
