@@ -58,6 +58,24 @@ def test_a_server_fetches_from_another_peer_if_the_first_one_vanishes():
     assert servers.journal(late) == servers.journal(other)
 
 
+def test_a_server_without_state_finishes_an_older_snapshot_if_the_leader_can_send_none():
+    servers, leader, late = behind(snapshot_part_bytes=2, snapshot_rate_bytes_per_s=2 * 40)
+    other = next(n for n in servers.servers if n not in (leader, late))
+    servers.servers[other].keeper.take()
+    client = servers.open(leader)
+    for seq in range(1, 31):
+        client.submit(seq, b"later")
+        servers.run()
+    servers.servers[leader].keeper.take()
+    assert servers[leader].node.compacted_through > servers[other].transfer.newest
+    servers[leader].transfer.fall_back_to(0)
+    servers[late].node.wait_for_state(True)
+
+    heal(servers, 2_000)
+    assert not servers[late].node.waits_for_state
+    assert servers.journal(late) == servers.journal(other)[:30]
+
+
 def test_a_client_of_the_late_server_gets_what_was_executed_meanwhile():
     """Other servers put its commands into the log, in slots that this server skips by the snapshot."""
     servers = Servers(3, snapshot_log_bytes=400)
