@@ -12,6 +12,7 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
+from tests.integration.conftest import ROOT
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
@@ -22,6 +23,8 @@ pytestmark = pytest.mark.manual
 PAGE = "docs/build/embedding.md"
 RECIPES = {each.file: each.text for each in blocks(PAGE, begin="## An outbox", end="## Without asyncio")}
 STARTS = dict(zip(("n1", "n2", "n3"), typed(RECIPES.pop("")), strict=True))
+(CURL,) = re.findall(r"curl -X (\w+) 'http://[^/]+(/\S+)'", (ROOT / PAGE).read_text(encoding="utf-8"))
+"""The method and target of the page's request. CI may lack curl itself."""
 
 
 @pytest.fixture
@@ -62,7 +65,7 @@ class Services:
             return False
         text = f"message-{next(self.numbers)}"
         with suppress(OSError, HTTPException), closing(HTTPConnection("127.0.0.1", port, timeout=2)) as web:
-            web.request("POST", f"/messages?text={text}")
+            web.request(CURL[0], CURL[1].replace("hello", text))
             if (response := web.getresponse()).status == 200:
                 self.acknowledged.add((response.read().decode(), text))
                 return True
