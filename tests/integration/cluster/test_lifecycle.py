@@ -7,6 +7,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from paxos_rsm.lab.local.errors import LocalClusterError
 from tests.integration.command_line import ask, printed, restore
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state, status_now
 
@@ -115,7 +116,12 @@ def replace_member(life):
     life.cluster["n2"].kill()
     life.cluster["n2"].wipe()
     eventually(is_replaced, "replacement")
-    life.start_all()
+    try:
+        life.start_all()
+    except LocalClusterError:
+        if "start the server again" not in life.cluster["n2"].log():  # the others were too busy to answer
+            raise
+        life.start_all()
 
 
 def upgrade(life):

@@ -7,19 +7,20 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm.core.paxos.configuration_changes import ReplaceMember
-from paxos_rsm.core.transport import transport
+from paxos_rsm.core.transport import describe, transport
 from paxos_rsm.core.transport.handshake import LEVEL, LEVEL_OF
 from paxos_rsm.errors import LogDamaged, RefusedByCluster
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.bootstrap import substitute
 from paxos_rsm.testing import InProcessCluster, PortHolder
-from tests.integration.waiting import until_voter
+from tests.integration.waiting import TIMEOUT_S, until_voter
 from tests.unit.cli.helpers import run
 
 
 @pytest.fixture
-async def cluster(tmp_path):
+async def cluster(tmp_path, monkeypatch):
     """Three servers with the key ``greeting``. Their data directories are in ``tmp_path``."""
+    monkeypatch.setattr(describe, "CALL_S", TIMEOUT_S)  # for busy machines
     async with InProcessCluster(3, directory=tmp_path) as cluster:
         async with cluster.client() as client:
             await client.put("greeting", "hello")
@@ -91,6 +92,20 @@ async def test_a_wiped_or_damaged_server_rejoins_with_its_old_settings_after_a_r
     async with cluster.client() as client:
         await cluster["n2"].stop()
         assert (await client.get("greeting")).value == b"hello"
+
+
+@pytest.mark.parametrize("is_wiped", [True, False])
+async def test_a_replaced_server_that_gets_no_answer_in_time_joins_at_its_next_start(
+    cluster, tmp_path, monkeypatch, is_wiped
+):
+    await cluster["n3"].stop()
+    if is_wiped:
+        shutil.rmtree(tmp_path / "n3")
+    await replaced(cluster, "n3")
+    with monkeypatch.context() as patch:
+        patch.setattr(describe, "CALL_S", 0)
+        assert "start the server again" in await refusal(cluster["n3"].config)
+    await start_until_it_votes(cluster, "n3")
 
 
 async def test_a_server_restored_from_an_old_disk_image_cannot_cause_lost_writes(cluster, tmp_path):

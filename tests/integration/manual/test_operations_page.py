@@ -61,7 +61,7 @@ def here(tmp_path):
 
 
 @pytest.fixture
-def terminal(tmp_path, here):
+def terminal(tmp_path, here, request):
     """A shell whose variables configure servers and commands for TLS and two objects."""
     one = Terminal(
         tmp_path,
@@ -78,6 +78,8 @@ def terminal(tmp_path, here):
     )
     yield one
     one.close()
+    for log in sorted(tmp_path.glob("var/log/paxos/*.log")):  # pytest shows this after a failure
+        request.node.add_report_section("teardown", log.name, "\n".join(log.read_text().splitlines()[-20:]))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.1.1 without a setting")
@@ -89,6 +91,16 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
 
     def logged(output, words):
         eventually(lambda: words in output.read_text(), words)
+
+    def votes(name):
+        return re.search(rf"started *│ {name} .* false", terminal.type(*members))
+
+    def has_rejoined():
+        """Starts n2 again if the others were too busy to answer it, as the page says."""
+        if servers["n2"].poll() is not None:
+            assert "start the server again" in (tmp_path / "var/log/paxos/n2.log").read_text()
+            servers["n2"] = start("n2")
+        return votes("n2")
 
     def page(name, **part):
         return [typed(here(block.text)) for block in blocks(name, **part) if not block.language]
@@ -168,10 +180,10 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     terminal.type("rm -r var/lib/paxos/n2")
     eventually(lambda: terminal.run(replace)[0] == 0, "the leader to miss n2")
     servers["n2"] = start("n2")
-    eventually(lambda: re.search(r"started *│ n2 .* false", terminal.type(*members)), "n2 as a voter")
+    eventually(has_rejoined, "n2 as a voter")
     terminal.type(add)
     terminal.start(join)
-    eventually(lambda: re.search(r"started *│ n4 .* false", terminal.type(*members)), "n4 as a voter")
+    eventually(lambda: votes("n4"), "n4 as a voter")
 
     # Undeletes a key.
     terminal.type("paxos-rsm put app/mode fast", "paxos-rsm del --prefix app/")
