@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm.util.tls.tls import Tls
-from paxos_rsm.wire import tls_listener
+from paxos_rsm.wire import rpc_server, tls_listener
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, TlsMismatch
 from paxos_rsm.wire.limits import Limits
@@ -299,6 +299,35 @@ async def test_a_channel_that_closes_as_its_handshake_ends_does_not_wait_for_the
         await channel.close()
         with await silent_server:
             assert [each.fileno() for each in sockets] == [-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loop_module", ["asyncio", "uvloop"])
+@pytest.mark.parametrize("has_tls", [True, False])
+def test_a_port_can_stop_at_any_step_of_a_handshake_and_open_again(
+    authority, monkeypatch, caplog, has_tls, loop_module
+):
+    """A replaced server does that. Its new sockets reuse the file descriptors of the old ones."""
+    monkeypatch.setattr(rpc_server, "CLOSE_S", 0.01)
+    files = authority.client() if has_tls else None
+
+    async def stop_after(iterations):
+        """Returns whether the server had the connection before it stopped."""
+        async with listening(authority, is_mixed=True) as port:
+            call = asyncio.create_task(port.said(b"P", files and files.for_client()))  # half a preface
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            was_connected = bool(port.server._ends)
+        async with listening(authority, is_mixed=True) as port:
+            assert await asyncio.gather(*(port.echo(None) for _ in range(3))) == [b"x"] * 3
+        call.cancel()
+        await asyncio.gather(call, return_exceptions=True)
+        return was_connected
+
+    new_loop = pytest.importorskip(loop_module, exc_type=ImportError).new_event_loop
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        assert any(runner.run(stop_after(iterations)) for iterations in range(1000))
+    assert not [each for each in caplog.messages if "Exception in callback" in each]
 
 
 async def handshake_batches(authority, monkeypatch, count, leaving=(), *, is_mixed=False, is_late=False):
