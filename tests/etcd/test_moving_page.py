@@ -1,5 +1,6 @@
 """The commands in docs/integrate/from-etcd.md work, in their order, with addresses of this machine."""
 
+import re
 import shutil
 import signal
 import sys
@@ -46,7 +47,7 @@ def test_the_commands_move_a_cluster_from_etcd_and_back(terminal: Terminal, tmp_
 
         def here(text: str) -> str:
             text = text.replace("10.0.0.", "127.0.1.")
-            return text.replace("2379", str(clients)).replace("2380", str(peers))
+            return re.sub("2379|2380", lambda port: str(clients if port[0] == "2379" else peers), text)
 
         (
             (save, restore), (follow,), (serve,), (disarm,),

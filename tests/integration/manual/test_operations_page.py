@@ -51,10 +51,8 @@ def here(tmp_path):
         clients, peers = holder.take(2)
 
         def replaced(text):
-            text = (
-                text.replace("10.0.0.", "127.0.1.").replace("2379", str(clients)).replace("2380", str(peers))
-            )
-            text = text.replace("http://", "https://")
+            text = re.sub("2379|2380", lambda port: str(clients if port[0] == "2379" else peers), text)
+            text = text.replace("10.0.0.", "127.0.1.").replace("http://", "https://")
             return re.sub(r"(?<=[ \"])/(?=var/|tmp/)", f"{tmp_path}/", text)
 
         yield replaced
