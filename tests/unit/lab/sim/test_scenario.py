@@ -5,11 +5,14 @@ import random
 
 import pytest
 
+from paxos_rsm.core.codec.frames import timeouts_frame
 from paxos_rsm.core.paxos.settings import Settings
+from paxos_rsm.core.replica.timers import TIMEOUTS_MAX
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
 from paxos_rsm.lab.sim.environment import SimEnvironment
 from paxos_rsm.lab.sim.scenario import TICK_UNITS, Scenario
+from paxos_rsm.machines.base import Timeout
 
 SEEDS = range(400)
 
@@ -99,3 +102,8 @@ def test_every_drawn_scenario_passes_validation(scenarios):
     for scenario in scenarios:
         fields = {name: getattr(scenario, name) for name in scenario.__dataclass_fields__}
         assert scenario.but(fields) == scenario
+
+
+def test_with_many_leases_a_peer_accepts_all_expiries_of_one_tick(scenarios):
+    frame = timeouts_frame([Timeout(lease, 1) for lease in range(1, TIMEOUTS_MAX + 1)])
+    assert all(len(frame) < each.but({"grants": 0.7}).message_bytes_max for each in scenarios[:20])
