@@ -18,7 +18,7 @@ import os
 import time
 from collections.abc import Iterable
 
-RELEASE = "0.8.0"
+RELEASE = "0.9.0"
 """The last release. `make release` changes it."""
 
 ARCHIVED = "$Format:%ct %H %D$"
