@@ -1,6 +1,7 @@
 """Waiting for conditions instead of fixed times."""
 
 import asyncio
+import re
 import time
 
 from paxos_rsm import Unavailable
@@ -19,6 +20,13 @@ def eventually(condition, what, timeout_s=TIMEOUT_S):
         time.sleep(pause_s)
         pause_s = min(1.5 * pause_s, PAUSE_MAX_S)
     return found
+
+
+def verdict(output):
+    """Returns what ``doctor`` has found, apart from slow syncs, which other tests on the same disk can cause."""
+    found = re.sub("(?m)^(Version of|Round trips:) .*\n", "", output)
+    others = re.sub(r"warning: .* for a sync\.\n.*\n", "", found)
+    return "Everything is well" if found and not others else others
 
 
 def status_now(server):

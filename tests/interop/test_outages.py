@@ -14,7 +14,7 @@ from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.shim import ServerFaults, preload_library
 from paxos_rsm.util.tls.certificates import issue
 from tests.integration.deployment.units import skip_without_units
-from tests.integration.waiting import eventually
+from tests.integration.waiting import eventually, verdict
 from tests.interop.computers import HOME, Computers
 from tests.interop.programs import command as installed
 
@@ -98,11 +98,8 @@ class Night:
         said = [""]
 
         def begins():
-            said.append(re.sub("(?m)^(Version of|Round trips:) .*\n", "", self.ask("doctor", None)))
-            # Syncs may seem slow on a busy machine.
-            return re.match(
-                pattern, re.sub(r"warning: .* for a sync\.\n.*\n", "", said[-1]) or "Everything is well"
-            )
+            said.append(verdict(self.ask("doctor", None)))
+            return re.match(pattern, said[-1])
 
         try:
             eventually(begins, pattern, 150)  # changes of the leader are reported for a minute

@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm.testing import LocalCluster, PortHolder
 from tests.integration.terminal import Terminal, typed
-from tests.integration.waiting import eventually
+from tests.integration.waiting import eventually, verdict
 from tests.manual import ROOT, blocks
 
 pytestmark = pytest.mark.manual
@@ -150,8 +150,9 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     assert terminal.type(COUNT) == "3\n5\n"
 
     # Diagnosis.
-    eventually(lambda: "Everything is well" in terminal.run(doctor)[1], "a healthy cluster")
-    terminal.type(bundle)
+    eventually(lambda: "Everything is well" in verdict(terminal.run(doctor)[1]), "healthy cluster")
+    code, output = terminal.run(bundle)
+    assert code == (6 if "for a sync" in output else 0), output
     assert (tmp_path / "case-7.tar.gz").exists()
     assert "3 members" in terminal.type(f"{top} --once")
 
