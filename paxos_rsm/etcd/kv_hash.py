@@ -13,11 +13,11 @@ from itertools import chain
 from struct import Struct
 from zlib import crc32
 
+from paxos_rsm.api.pace import paced
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import MOD, Record
 from paxos_rsm.machines.kv.types import COMPACTED, FUTURE_REVISION, KvError
-from paxos_rsm.services.pace import paced
 
 RECORD = Struct(">IIqqqq")
 """Header of a record: sizes of key and value, create and mod revision, version, lease. Key and value follow."""

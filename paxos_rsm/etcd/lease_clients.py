@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable, Iterable
 
 from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.api.identity import CallOrigin
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.services.identity import CallOrigin
 
 SPARE = 1_000
 """Number of ended leases to keep before they are removed, in addition to the number of leases."""

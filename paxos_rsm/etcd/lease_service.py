@@ -14,14 +14,14 @@ from functools import partial
 from typing import Any
 
 from paxos_rsm._proto import kv_pb2, lease_pb2
+from paxos_rsm.api.kv_codec import command_from_request
+from paxos_rsm.api.methods import parse
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.keep_alives import LATE_SHARE, KeepAlives
 from paxos_rsm.etcd.rights import checked
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.locking.lease_ids import new_lease_id
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.services.kv_codec import command_from_request
-from paxos_rsm.services.rpc import parse
 from paxos_rsm.util.futures import settle
 from paxos_rsm.wire.server_call import ServerCall
 

@@ -10,9 +10,9 @@ etcd, only logging in and asking whether that is necessary need no user.
 from collections.abc import Callable
 
 from paxos_rsm._proto import maintenance_pb2
+from paxos_rsm.api.methods import parse
+from paxos_rsm.api.rights import ANYBODY, CHECKED, ROOT, USER, Need, RightsTable, check_rights
 from paxos_rsm.etcd.service_calls import EtcdCalls
-from paxos_rsm.services.rights import ANYBODY, CHECKED, ROOT, USER, Need, RightsTable, check_rights
-from paxos_rsm.services.rpc import parse
 from paxos_rsm.wire.server_call import ServerCall
 
 

@@ -5,14 +5,14 @@ part by itself, in steps. The services and the state machine repeat these checks
 """
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.api.identity import Claimant, Login, claim_of, status_of
+from paxos_rsm.api.kv_codec import ops_left, part_from_pb
+from paxos_rsm.api.rights import ANYBODY, ROOT
 from paxos_rsm.etcd.rights import RIGHTS
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import TOO_DEEP, TOO_MANY_OPS
 from paxos_rsm.machines.kv.validation import TXN_DEPTH_MAX, TXN_OPS_MAX, check
-from paxos_rsm.services.identity import Claimant, Login, claim_of, status_of
-from paxos_rsm.services.kv_codec import ops_left, part_from_pb
-from paxos_rsm.services.rights import ANYBODY, ROOT
 
 STEP_PARTS = 100
 """Number of conditions and operations in one step, which takes about 2 ms."""

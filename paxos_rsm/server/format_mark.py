@@ -11,6 +11,8 @@ opens its directory. It then finds no quorum, and stops when a peer refuses its 
 from collections.abc import Sequence
 
 from paxos_rsm._proto.kv_pb2 import SetRulesRequest
+from paxos_rsm.api.identity import SERVER
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.identity import MARKED_FORMAT_VERSION
@@ -19,8 +21,6 @@ from paxos_rsm.core.paxos.types import Batch, split_frames
 from paxos_rsm.machines.frames import Frame
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import HALVE_ON_WRITE, SetRules
-from paxos_rsm.services.identity import SERVER
-from paxos_rsm.services.kv_codec import KvCodec
 
 ENCODED_RULE = SetRulesRequest(kept_revisions=HALVE_ON_WRITE).SerializeToString()
 """Only entries with these bytes are decoded."""

@@ -1,6 +1,1 @@
-"""The native gRPC services, Session and Admin, and the parts that etcd's services share with them.
-
-Read ``session_service`` first: it passes the commands of our client library to the log. ``queries`` executes all reads,
-``identity`` and ``rights`` check callers, and ``rpc`` turns coroutines into gRPC methods. ``kv_codec`` converts the
-commands of the key-value store.
-"""
+"""Only keeps import paths of 0.9.0. The built-in gRPC services are in ``api``, and a user's service in ``servicer``."""

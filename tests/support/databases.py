@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.files.bbolt import Database
 from paxos_rsm.etcd.files.etcd_database import DatabaseWriter, read_store
 from paxos_rsm.machines.base import Caller
@@ -17,7 +18,6 @@ from paxos_rsm.machines.kv.access_commands import (
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import slices_of
 from paxos_rsm.machines.kv.types import Compact
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.campaigns.model import commands as drawn
 
 SERVER = Caller("", 0, is_relayed=True)

@@ -13,7 +13,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_tools import protoc
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.services.servicer.schema import schema_of
+from paxos_rsm.servicer.schema import schema_of
 
 _numbers = count()
 

@@ -25,6 +25,7 @@ from struct import Struct
 from typing import TypeAlias
 
 from paxos_rsm._proto import database_pb2, kv_pb2
+from paxos_rsm.api.kv_codec import fill_kv, permission_to_pb
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.etcd.files.bbolt import Database, Item, Plan, Writer
 from paxos_rsm.machines.kv.access import FIRST_REVISION, AccessControl, User
@@ -37,7 +38,6 @@ from paxos_rsm.machines.kv.store_snapshot import REVISION_MAX, Restored
 from paxos_rsm.machines.kv.types import HALVE_LATER, SetRules
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView, split_by_bytes
-from paxos_rsm.services.kv_codec import fill_kv, permission_to_pb
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 REVISION = Struct(">qcq")  # revision, "_", position in the transaction

@@ -18,10 +18,10 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.api.identity import status_of
 from paxos_rsm.etcd.screening import Screen
 from paxos_rsm.machines.kv.types import TOO_MANY_OPS
 from paxos_rsm.rpc.services import message_types, method_of, path_of
-from paxos_rsm.services.identity import status_of
 from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode, StatusError
 

@@ -13,12 +13,12 @@ Errors have etcd's messages and the code UNKNOWN.
 from contextlib import aclosing
 
 from paxos_rsm._proto import election_pb2 as pb
+from paxos_rsm.api.identity import Login
 from paxos_rsm.etcd.locks.local_kv import LocalKv
 from paxos_rsm.etcd.locks.queue_callers import QueueCallers
 from paxos_rsm.locking.lock_queue import LockQueue
 from paxos_rsm.locking.queue_entries import keys_below, proclamation, release
 from paxos_rsm.machines.kv.types import Range
-from paxos_rsm.services.identity import Login
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 

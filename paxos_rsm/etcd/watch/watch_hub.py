@@ -35,12 +35,12 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
+from paxos_rsm.api.methods import BUG
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.watch.watch_index import Group, WatchIndex
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.types import COMPACTED
-from paxos_rsm.services.rpc import BUG
 
 log = logging.getLogger(__name__)
 

@@ -7,13 +7,13 @@ only the calls of clients and their answers, as for real clusters (``paxos_rsm.c
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from paxos_rsm.api.kv_codec import decode_command, response_from_bytes
 from paxos_rsm.checker import Operation, Verdict, check_revisions
 from paxos_rsm.lab.checks.executions import Executions
 from paxos_rsm.lab.checks.kv_reference import EndedLease
 from paxos_rsm.lab.checks.workload import ClientCall
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.machines.kv import types as t
-from paxos_rsm.services.kv_codec import decode_command, response_from_bytes
 
 STEPS_MAX = 200_000
 NOT_ON_KEYS = (t.KvError, t.Compact, t.SetRules, t.LeaseGrant, t.LeaseRevoke, t.LeaseKeepAlive)

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.lab.bank.accounts import (
     ACCOUNTS,
     FIRST,
@@ -47,7 +48,6 @@ from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
 
 LARGE_NOTE_BYTES = 1_200
 """Size of the notes whose effects need parts."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, NamedTuple, Protocol
 
+from paxos_rsm.api.kv_codec import KvCodec, decode_command, encode_command, encode_result
 from paxos_rsm.lab.checks.access_reference import AccessReference
 from paxos_rsm.lab.checks.kv_reference import EndedLease, KvReference
 from paxos_rsm.lab.engine.failure import Broken
@@ -11,7 +12,6 @@ from paxos_rsm.machines.base import Caller, StateMachine, Timeout
 from paxos_rsm.machines.kv import types as t
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
-from paxos_rsm.services.kv_codec import KvCodec, decode_command, encode_command, encode_result
 from paxos_rsm.util.key_ranges import ALL_FROM
 
 KEYS = 8

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from paxos_rsm._proto.session_pb2 import ClientMessage, Frame
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.client.transport.window import Command, Window
 from paxos_rsm.core.codec.frames import caller_field
 from paxos_rsm.core.paxos.types import Slot
@@ -17,7 +18,6 @@ from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.sim.network import MessageNetwork
 from paxos_rsm.lab.sim.scenario import TICK_UNITS, Scenario
 from paxos_rsm.lab.sim.server import SimServer
-from paxos_rsm.services.kv_codec import encode_command
 
 SLEEP_TICKS_MAX = 60
 CALLER_BYTES = 32

@@ -14,7 +14,7 @@ from paxos_rsm.machines.kinds import RAW_KINDS, MachineKind, describe_kind
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor, version_of
 from paxos_rsm.server.bootstrap.machine_code import NAME, MachineCode, recorded_raw_class
-from paxos_rsm.services.servicer import is_service
+from paxos_rsm.servicer import is_service
 
 log = logging.getLogger(__name__)
 

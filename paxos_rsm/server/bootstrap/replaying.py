@@ -14,8 +14,8 @@ from paxos_rsm.machines.base import Caller, Position, StateMachine
 from paxos_rsm.machines.failures import calling, guarded_slices
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.stored_log import StoredLog
-from paxos_rsm.services.servicer import is_service
-from paxos_rsm.services.servicer.text import call_text, result_text
+from paxos_rsm.servicer import is_service
+from paxos_rsm.servicer.text import call_text, result_text
 
 
 class LogReplay(SessionMachine):

@@ -3,8 +3,8 @@
 from json import JSONDecodeError
 
 from paxos_rsm.grpcio import no_side_effects
-from paxos_rsm.services.servicer.calls import decode_result, response_of
-from paxos_rsm.services.servicer.text import call_text, result_text
+from paxos_rsm.servicer.calls import decode_result, response_of
+from paxos_rsm.servicer.text import call_text, result_text
 from paxos_rsm.testing.servicers import DrawnRequests
 from paxos_rsm.wire.codes import StatusError
 from tests.campaigns.fuzz.target import Target, require

@@ -106,7 +106,7 @@ def careless_put(kind, data, at, size):
         ("recovery", "core.wal.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
         ("recovery", "core.wal.recovery.SEAL_BYTES", 0, "without an error"),
         ("entry", "core.codec.entries.DECODE_ERRORS", KeyError, "DecodeError"),
-        ("kv-command", "services.kv_codec._plain_operation", careless_put, "the two ways of decoding differ"),
+        ("kv-command", "api.kv_codec._plain_operation", careless_put, "the two ways of decoding differ"),
         (
             "peer-pieces",
             "core.transport.peer_frames.Assembler.add",
@@ -139,7 +139,7 @@ def careless_parse(kind, data):
             "still stored|not exist",
         ),
         ("Lease/LeaseKeepAlive", "etcd.keep_alives.parse", careless_parse, "DecodeError"),
-        ("Auth/RoleAdd", "services.rpc.parse", careless_parse, "DecodeError"),
+        ("Auth/RoleAdd", "api.methods.parse", careless_parse, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_service_is_found(method, where, instead, said, monkeypatch):

@@ -7,6 +7,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm._proto import kv_pb2
+from paxos_rsm.api.kv_codec import decode_command
 from paxos_rsm.core.codec.boots import Boot
 from paxos_rsm.core.paxos import messages as m
 from paxos_rsm.core.paxos.configuration_changes import (
@@ -25,7 +26,6 @@ from paxos_rsm.core.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.frames import Expire, Frame, RegisterSession
 from paxos_rsm.machines.kv import types as kv
-from paxos_rsm.services.kv_codec import decode_command
 from tests.campaigns.fuzz.mutate import INTERESTING
 
 NUMBER_MAX = 2**63 - 1

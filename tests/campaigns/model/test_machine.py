@@ -9,6 +9,13 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import (
+    KvCodec,
+    encode_command,
+    encode_result,
+    response_from_bytes,
+    result_to_pb,
+)
 from paxos_rsm.lab.checks.kv_reference import ArmedLease, KvReference
 from paxos_rsm.machines.base import Caller, Position, Timeout, Timer
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -24,13 +31,6 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
 )
 from paxos_rsm.machines.kv.validation import is_read_only
-from paxos_rsm.services.kv_codec import (
-    KvCodec,
-    encode_command,
-    encode_result,
-    response_from_bytes,
-    result_to_pb,
-)
 from paxos_rsm.testing.contract import fewest
 from tests.campaigns.model import commands
 from tests.campaigns.model.commands import DISTANCES, LEASE_IDS, placed

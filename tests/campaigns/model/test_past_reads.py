@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.lab.checks.kv_reference import KvReference
 from paxos_rsm.machines.kv import past_counts, store, txn, view
 from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
@@ -20,7 +21,6 @@ from paxos_rsm.machines.kv.types import (
     SortTarget,
     Txn,
 )
-from paxos_rsm.services.kv_codec import KvCodec
 from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.support.forms import short_or_long
 

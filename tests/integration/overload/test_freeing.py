@@ -13,13 +13,13 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 
 from paxos_rsm._proto import kv_pb2, session_pb2
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.etcd.watch.watch_hub import HubWatch
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.machines.kv.types import Put, Range
 from paxos_rsm.server.app import Server
-from paxos_rsm.services.kv_codec import encode_command
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import encode_fields

@@ -12,8 +12,8 @@ To a client, each tap is another member of the same cluster. Taps work on the st
 from functools import partial
 
 from paxos_rsm._proto import kv_pb2, session_pb2, watch_pb2
+from paxos_rsm.api.methods import status_of_error
 from paxos_rsm.rpc.services import message_types
-from paxos_rsm.services.rpc import status_of_error
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCall, ServerCalls

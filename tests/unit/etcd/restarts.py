@@ -3,9 +3,9 @@
 import asyncio
 from dataclasses import replace
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.housekeeping import CHECK_S
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.stage import Stage, until
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.errors import ResourceExhausted
 from paxos_rsm.etcd import housekeeping
 from paxos_rsm.etcd.autocompaction import HOUR_MS
@@ -19,7 +20,6 @@ from paxos_rsm.etcd.housekeeping import (
     TIDY_RECORDS,
 )
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetRules
-from paxos_rsm.services.kv_codec import encode_command
 from tests.stage import simulated, staged, until
 
 pytestmark = simulated

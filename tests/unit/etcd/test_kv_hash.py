@@ -3,11 +3,11 @@
 import asyncio
 from itertools import count
 
+from paxos_rsm.api import pace
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import COMPACTED, FUTURE_REVISION, Compact, DeleteRange, Put
-from paxos_rsm.services import pace
-from paxos_rsm.services.kv_codec import KvCodec
 
 
 def machine_of(*commands):

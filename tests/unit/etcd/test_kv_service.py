@@ -10,11 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.api.identity import SERVER
 from paxos_rsm.core.replica.local_sessions import Attachment
 from paxos_rsm.errors import LogIOError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import SetRules
-from paxos_rsm.services.identity import SERVER
 from paxos_rsm.util.varint import length_delimited
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.codes import StatusCode as Code

@@ -6,12 +6,12 @@ from contextlib import closing
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.files.etcd_database import DatabaseWriter
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of
 from paxos_rsm.machines.kv import view
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.support.databases import database_of
 
 

@@ -1,11 +1,11 @@
 """The clients of leases are remembered as long as the leases exist."""
 
+from paxos_rsm.api.identity import CallOrigin
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd import lease_clients
 from paxos_rsm.etcd.lease_clients import LeaseClients
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseGrant
-from paxos_rsm.services.identity import CallOrigin
-from paxos_rsm.services.kv_codec import KvCodec
 
 
 def test_clients_of_ended_leases_are_forgotten(monkeypatch):

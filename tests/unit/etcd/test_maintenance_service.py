@@ -7,6 +7,7 @@ import pytest
 
 from examples.counter import Counter
 from paxos_rsm._proto import maintenance_pb2 as pb
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.etcd.maintenance_service import ALARM_LEVEL, BLOB_BYTES, DISK_FULL, ETCD_VERSION, name_of
@@ -14,7 +15,6 @@ from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetQuota
 from paxos_rsm.server.bootstrap.machine_loading import load_store
-from paxos_rsm.services.kv_codec import KvCodec
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.calls import refused
 from tests.stage import simulated, staged, staged_cluster

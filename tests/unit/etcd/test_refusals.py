@@ -8,10 +8,10 @@ import logging
 import pytest
 from google.protobuf import json_format
 
+from paxos_rsm.api.own_sessions import SESSION_COUNT
 from paxos_rsm.core.paxos.configuration_changes import AddMember
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.machines.kv.types import Compact, LeaseGrant, Put
-from paxos_rsm.services.own_sessions import SESSION_COUNT
 from tests.integration.raw import METHODS, request_of
 from tests.stage import REQUEST_BYTES_MAX, simulated, staged, until
 

@@ -6,8 +6,8 @@ from importlib import import_module
 from paxos_rsm import _proto
 from paxos_rsm._proto.admin_pb2 import StatusRequest
 from paxos_rsm._proto.maintenance_pb2 import AlarmRequest
+from paxos_rsm.api.rights import NATIVE_RIGHTS, Need
 from paxos_rsm.etcd import rights
-from paxos_rsm.services.rights import NATIVE_RIGHTS, Need
 
 RIGHTS = {**NATIVE_RIGHTS, **rights.RIGHTS}
 WITHOUT_RIGHTS = {"Paxos", "Health", "ServerReflection"}

@@ -216,7 +216,7 @@ def test_a_server_that_restored_answers_like_one_that_applied_everything():
 
 SCRIPT = """
 from paxos_rsm.core.codec.frames import decode_frame, commands_frame, encode_frame, register_frame
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.machines.sessions import SessionMachine

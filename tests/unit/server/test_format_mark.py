@@ -4,6 +4,8 @@ from functools import partial
 
 import pytest
 
+from paxos_rsm.api.identity import SERVER
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.paxos.ready import WriteAccepted, WriteCompacted, WriteDecided
 from paxos_rsm.core.paxos.types import Ballot, Batch, join_frames
@@ -11,8 +13,6 @@ from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.types import HALVE, HALVE_ON_WRITE, Put, SetRules
 from paxos_rsm.server.format_mark import mark_if_needed
-from paxos_rsm.services.identity import SERVER
-from paxos_rsm.services.kv_codec import encode_command
 from tests.unit.machines.kv.small_store import store
 from tests.unit.server.directories import opened
 

@@ -111,7 +111,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-calls-share-a-number",
-        at="services.own_sessions:_OwnSender.send",
+        at="api.own_sessions:_OwnSender.send",
         old="self._next_seq += count",
         new="self._next_seq += 1",
         rule="rule 11",
@@ -119,7 +119,7 @@ SESSIONS = (
     ),
     Mutant(
         name="refused-unary-call-is-executed",
-        at="services.own_sessions:OwnSessions.send",
+        at="api.own_sessions:OwnSessions.send",
         old="raise ResourceExhausted(",
         new="""
             self._waiting.append((command, waiter, caller))
@@ -130,7 +130,7 @@ SESSIONS = (
     ),
     Mutant(
         name="ended-session-is-not-replaced",
-        at="services.own_sessions:OwnSessions.replace",
+        at="api.own_sessions:OwnSessions.replace",
         old="self._fill()",
         new="pass",
         rule="liveness",
@@ -139,7 +139,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-result-acknowledged-before-received",
-        at="services.own_sessions:_OwnSender.send",
+        at="api.own_sessions:_OwnSender.send",
         old="self._received_below, commands",
         new="first_seq, commands",
         rule="rule 11",
@@ -148,7 +148,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unknown-outcome-of-a-unary-call-told-as-refusal",
-        at="services.own_sessions:_OwnSender.failed",
+        at="api.own_sessions:_OwnSender.failed",
         old="self.fail(UnknownOutcome(",
         new="self.fail(Unavailable(",
         rule="rule 11",

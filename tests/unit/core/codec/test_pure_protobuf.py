@@ -10,9 +10,9 @@ import pytest
 from google.protobuf.internal import api_implementation
 
 import paxos_rsm
+from paxos_rsm.api.kv_codec import decode_command
 from paxos_rsm.machines.kv.types import BAD_COMMAND
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.services.kv_codec import decode_command
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.stage import simulated, staged
 
@@ -43,7 +43,7 @@ def test_no_module_catches_only_the_error_of_the_c_extension():
 @pytest.mark.slow
 def test_codecs_health_and_reflection_work_on_pure_python(request):
     unit, subjects = Path(__file__).parents[2], ("kv_codec", "plain_txn", "health", "reflection")
-    tests = [unit / "core/codec", *(unit / f"services/test_{each}.py" for each in subjects)]
+    tests = [unit / "core/codec", *(unit / f"api/test_{each}.py" for each in subjects)]
     command = [
         sys.executable,
         "-m",

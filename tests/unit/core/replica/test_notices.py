@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.core.replica.notices import Notices
 from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Position, Timeout
@@ -15,7 +16,6 @@ from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
-from paxos_rsm.services.kv_codec import KvCodec
 
 TICK_MS = 10
 

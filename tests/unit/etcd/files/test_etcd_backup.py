@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import SnapshotDamaged
 from paxos_rsm.etcd.files.bbolt import PAGE_BYTES
 from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, is_etcd_backup, read_etcd_backup
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, Put, Range
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.support.databases import database_of
 from tests.unit.etcd.files.handmade import database, deleted, version, written
 

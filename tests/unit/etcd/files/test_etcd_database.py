@@ -5,13 +5,13 @@ from random import Random
 import pytest
 
 from paxos_rsm._proto.database_pb2 import StoredLease, StoredRole, UncheckedUser
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.files.bbolt import Plan, Writer
 from paxos_rsm.etcd.files.etcd_database import COMPACTIONS, REVISION, DatabaseWriter, read_store
 from paxos_rsm.machines.kv.access import User
 from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.support.databases import content, database_of, opened, random_store, store_in
 from tests.support.forms import short_or_long
 from tests.unit.etcd.files.handmade import database, deleted, version, written

@@ -5,11 +5,11 @@ import math
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.locks import queue_list
 from paxos_rsm.etcd.locks.queue_list import QueueList
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
-from paxos_rsm.services.kv_codec import KvCodec
 
 
 def store_with(*places):

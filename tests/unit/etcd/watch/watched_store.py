@@ -2,10 +2,10 @@
 
 import asyncio
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd.watch.watch_hub import WatchHub
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import DeleteRange, Put
-from paxos_rsm.services.kv_codec import KvCodec
 
 
 class Store:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm.api.kv_codec import encode_command, encode_result
 from paxos_rsm.checker import Verdict
 from paxos_rsm.core.codec.frames import commands_frame, register_frame
 from paxos_rsm.core.paxos.types import Batch, join_frames
@@ -25,7 +26,6 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
-from paxos_rsm.services.kv_codec import encode_command, encode_result
 from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.unit.lab.sim.helpers import broken, quiet
 

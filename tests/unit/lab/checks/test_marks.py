@@ -2,13 +2,13 @@
 
 import pytest
 
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.lab.checks.executions import Executions, WatchedMachine
 from paxos_rsm.lab.checks.marks import Flaws, Marks
 from paxos_rsm.lab.checks.workload import KvWorkload
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.services.kv_codec import encode_command
 from tests.unit.lab.sim.helpers import broken
 
 VOTERS = frozenset({1, 2, 3})

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import decode_command, encode_command, encode_result
 from paxos_rsm.lab.checks.kv_reference import EndedLease
 from paxos_rsm.lab.checks.workload import KvWorkload
 from paxos_rsm.machines.base import Timeout
@@ -23,7 +24,6 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
-from paxos_rsm.services.kv_codec import decode_command, encode_command, encode_result
 from tests.unit.lab.sim.helpers import broken
 
 

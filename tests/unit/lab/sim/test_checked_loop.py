@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.core.replica.loop import REBUILDS_MAX
 from paxos_rsm.core.replica.replica import Replica
@@ -10,7 +11,6 @@ from paxos_rsm.lab.sim.checked_loop import CHECK_TURNS
 from paxos_rsm.lab.sim.scenario import TICK_UNITS
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.services.kv_codec import encode_command
 from tests.unit.lab.sim.helpers import (
     broken,
     busy,

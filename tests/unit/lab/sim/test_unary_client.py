@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from paxos_rsm.api.own_sessions import OwnSessions
 from paxos_rsm.core.codec.frames import expire_frame
 from paxos_rsm.errors import Unavailable, UnknownOutcome
 from paxos_rsm.lab.sim import unary_client
-from paxos_rsm.services.own_sessions import OwnSessions
 from tests.unit.lab.sim.helpers import broken, follower, formed, quiet, the_leader, until
 
 

@@ -1,9 +1,9 @@
 """A store with a small quota and a reserve."""
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.machines.base import Caller, Position
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import SetRules
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
 
 SERVER = Caller("", 1, is_relayed=True)
 RULES = SetRules(quota_bytes=100_000, reserve_bytes=20_000, txn_ops_max=128)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import ROOT
@@ -18,7 +19,6 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import read, slices_of
 from paxos_rsm.machines.kv.types import AccessResult, Put
 from paxos_rsm.machines.slices import SliceReader
-from paxos_rsm.services.kv_codec import KvCodec
 
 SERVER = Caller("", 0, is_relayed=True)
 

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange, LargeTxn
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (
@@ -17,7 +18,6 @@ from paxos_rsm.machines.kv.types import (
     SortTarget,
     Txn,
 )
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
 from paxos_rsm.util.key_ranges import ALL_FROM
 
 KEYS = 3 * LARGE_KEYS

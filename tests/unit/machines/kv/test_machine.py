@@ -7,6 +7,7 @@ from zlib import crc32
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command, encode_result
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import BatchStateMachine, Position
 from paxos_rsm.machines.kv import types
@@ -28,7 +29,6 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
-from paxos_rsm.services.kv_codec import KvCodec, encode_command, encode_result
 
 AT = Position(7, 0)
 

@@ -4,6 +4,7 @@ from itertools import count
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command, encode_result
 from paxos_rsm.machines.base import Caller, Position, Timeout
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv.access import PERMISSION_DENIED
@@ -30,7 +31,6 @@ from paxos_rsm.machines.kv.types import (
     SetQuota,
     Txn,
 )
-from paxos_rsm.services.kv_codec import KvCodec, encode_command, encode_result
 from tests.unit.machines.kv.small_store import RULES, SERVER, apply, store
 
 

@@ -2,11 +2,11 @@
 
 import random
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.machines.base import CheckedStateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.running_hash import STRIDE
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, LeaseKeepAlive, Put, SetQuota
-from paxos_rsm.services.kv_codec import KvCodec
 
 
 def machine_of(*commands):

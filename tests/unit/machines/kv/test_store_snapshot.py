@@ -4,6 +4,7 @@ from zlib import crc32
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import ConfigError, MachineFailed
 from paxos_rsm.machines.kv.access_commands import AddUser
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -25,7 +26,6 @@ from paxos_rsm.machines.kv.types import (
     SetQuota,
 )
 from paxos_rsm.machines.slices import SliceReader
-from paxos_rsm.services.kv_codec import KvCodec
 from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.support.databases import SERVER
 from tests.unit.machines.kv.invariants import require_invariants

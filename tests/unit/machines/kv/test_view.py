@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -12,7 +13,6 @@ from paxos_rsm.machines.kv.store import TIDY_RECORDS, MultiVersionStore
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
 from paxos_rsm.machines.kv.view import BATCH_RECORDS
 from paxos_rsm.machines.slices import SLICE_BYTES
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
 from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.unit.machines.kv.invariants import require_invariants
 

@@ -1,5 +1,6 @@
 """The data directory of the only surviving member of a cluster."""
 
+from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame
 from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
@@ -12,7 +13,6 @@ from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseGrant, Put
 from paxos_rsm.machines.sessions import SessionMachine
-from paxos_rsm.services.kv_codec import KvCodec, encode_command
 from tests.unit.core.datadir.helpers import opened
 
 PATH = "/var/n1"

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
@@ -14,7 +15,6 @@ from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.forcing import Loss, Survivor
-from paxos_rsm.services.kv_codec import KvCodec
 from tests.unit.core.datadir.helpers import power_losses, snapshot_missing
 from tests.unit.server.bootstrap.survivors import CONFIG, INCARNATION, LEASE, LOG, OLD, PATH, start, survivor
 

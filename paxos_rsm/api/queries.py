@@ -1,0 +1,150 @@
+"""Executes the queries of all callers: sessions, etcd's clients, and the program that runs the server.
+
+1. A query waits until the local state is new enough, usually for a read index (rule 8).
+2. The server checks the caller's rights and executes the query in one step, so both use the same state.
+3. A query that has read an old time is executed again when the present time is in the state (``query_time.py``).
+4. A query that may wait and has no answer is executed again when the state has changed (``waiting_queries.py``).
+5. A large answer is encoded in steps (``large_answers.py``).
+
+:meth:`Queries.execute` is step 2, and :class:`PendingQuery` adds steps 1, 3 and 4. The calls of etcd's clients neither
+read the time nor wait for an answer. They take step 1 in batches, with etcd's errors (``etcd/service_calls.py``).
+"""
+
+import abc
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from paxos_rsm.api.identity import Identities
+from paxos_rsm.api.kv_codec import KvCodec
+from paxos_rsm.api.large_answers import LargeAnswers
+from paxos_rsm.api.observers import CallCounter
+from paxos_rsm.api.waiting_queries import WaitingQueries
+from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.errors import PaxosRsmError, Unavailable
+from paxos_rsm.machines.base import Caller, StateMachine
+from paxos_rsm.machines.failures import describe_failure
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Range, Txn
+from paxos_rsm.util.futures import settle
+
+log = logging.getLogger("paxos_rsm.services.queries")  # operators filter by this name
+
+UNCONFIRMED = "there is no leader to confirm a read; retry, or use another server"
+
+
+async def until_readable(replica: ReplicaHandle) -> None:
+    """Awaits ``replica.when_readable``. Raises Unavailable if there is no leader."""
+    applied: asyncio.Future[int | None] = asyncio.Future()
+    replica.when_readable(partial(settle, applied))
+    if await applied is None:
+        raise Unavailable(UNCONFIRMED)
+
+
+class Queries:
+    def __init__(
+        self, replica: ReplicaHandle, machine: StateMachine, identities: Identities, *, has_streams: bool
+    ) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.replica = replica
+        self.machine = machine
+        self.identities = identities
+        self.waiting = WaitingQueries(replica, machine)
+        self.large = LargeAnswers()
+        self.has_streams = has_streams
+        self.of_sessions = 0
+        """Number of queries that sessions have executed."""
+        self.counts: CallCounter | None = None
+        """Set if the state machine is a gRPC service."""
+
+    def execute(self, query: Callable[[Any], Any], request: Any, caller: Caller | None) -> Any:
+        """Returns ``query(request)``, or the refusal of the caller, which is encoded if the request is.
+
+        Without a caller, no rights are checked. Raises Unavailable while a snapshot replaces the state.
+        """
+        self.replica.require_state()
+        if caller is None:
+            return query(request)
+        if type(request) is bytes:
+            return self.identities.query_refusal(caller, request) or query(request)
+        return self.identities.command_refusal(caller, request) or query(request)
+
+    def failure(self, error: Exception, request: bytes = b"") -> PaxosRsmError:
+        """Logs an exception of the state machine's ``query``, and returns the error for its caller."""
+        described = describe_failure(self.machine, "query", self.replica.state.applied_slot, error)
+        log.warning("a query failed: %s", described, exc_info=error)
+        text = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
+        if not isinstance(self.machine, KeyValueMachine) and isinstance(
+            KvCodec().decode(request), Range | Txn
+        ):
+            text += ". Reading keys needs the key-value store, but this server runs another state machine"
+        return PaxosRsmError(text)
+
+
+class PendingQuery(abc.ABC):
+    """One or more queries from their arrival until their answer. Subclasses execute them and deliver the answer."""
+
+    def __init__(self, queries: Queries, serializable: bool, wait_s: float) -> None:
+        """``wait_s``: for how many seconds an empty answer is postponed."""
+        self._queries = queries
+        self._serializable = serializable
+        self._waits_until = queries.loop.time() + wait_s if wait_s else None
+        """Time from which an empty answer is final. None if it is final now."""
+        self.is_paced = queries.has_streams and wait_s > 0
+        """Whether it runs only in the passes of the waiting queries. Otherwise streams could starve writes."""
+        self._has_new_time = False
+        """Whether the time in the state was renewed for the next execution."""
+        self._is_woken = False
+        """Whether a change of the state caused this execution."""
+        self._is_cancelled = False
+
+    @abc.abstractmethod
+    def _due(self) -> None:
+        """Executes the query, now that the state is new enough. May run within a turn, so it must not raise."""
+
+    @abc.abstractmethod
+    def _fail(self, error: PaxosRsmError) -> None:
+        """Called instead of :meth:`_due` if the state cannot be confirmed."""
+
+    def begin(self) -> None:
+        """Waits for a read index. A serializable query only lets the decisions that have arrived take effect."""
+        serializable = self._serializable and self._waits_until is None
+        self._queries.replica.when_readable(self._confirmed, serializable=serializable)
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self._queries.waiting.forget([self._woken])
+
+    def _confirmed(self, applied_slot: int | None) -> None:
+        if self._is_cancelled:
+            return
+        if applied_slot is None:
+            self._fail(Unavailable(UNCONFIRMED))
+        elif self.is_paced and self._waits_until is not None:
+            self._queries.waiting.add_due(self._waits_until - self._queries.loop.time(), self._woken)
+        else:
+            self._due()
+
+    def _postpone(self, request: bytes, *, is_empty: bool, has_old_time: bool = False) -> bool:
+        """Schedules another execution if this one has read an old time, or is empty and may wait. True if so."""
+        queries = self._queries
+        # A new time is a change too. If each change asked for one, waiting queries could keep waking each other.
+        if has_old_time and not (self._has_new_time or self._serializable or (is_empty and self._is_woken)):
+            self._has_new_time = True
+            queries.waiting.time.renew(partial(self._confirmed, 0))
+        elif is_empty and self._waits_until is not None:
+            self._has_new_time = False
+            queries.waiting.add(max(self._waits_until - queries.loop.time(), 0), self._woken, request)
+        else:
+            return False
+        return True
+
+    def _woken(self, has_changed: bool) -> None:
+        """Executes a postponed query again, because the state has changed or its waiting time is over."""
+        self._is_woken = has_changed
+        if not has_changed:
+            self._waits_until = None
+        if not self._is_cancelled:
+            self._due()

@@ -1,0 +1,21 @@
+"""Runs a user's gRPC servicer as a raw state machine. Users import its names from ``paxos_rsm.grpcio``.
+
+::
+
+    any stub -----> port.py --------------------------------+
+                                                            +--> ServiceCall --> log, or read index --> machine.py
+    any stub -----> front.py --+--> channel.py --> session -+
+    Python stub ---------------+
+
+Read ``machine`` first. ``terms`` keeps members with different protos in agreement, and ``receipts`` answers retries.
+``context`` is what a method sees, and ``streams`` turns a generator into a series of queries.
+Other packages import these modules only after :func:`is_service`, so that the store does not load them.
+"""
+
+import sys
+
+
+def is_service(cls: object) -> bool:
+    """Whether ``cls`` is a subclass of ServiceMachine."""
+    module = sys.modules.get(f"{__name__}.machine")  # a program that defines such a class has imported it
+    return module is not None and isinstance(cls, type) and issubclass(cls, module.ServiceMachine)

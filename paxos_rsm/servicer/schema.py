@@ -1,0 +1,143 @@
+"""Finds the methods of a servicer in its generated code."""
+
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cache, singledispatchmethod
+from importlib import import_module
+from inspect import getattr_static
+from types import SimpleNamespace
+from typing import Any, TypeAlias, TypeVar
+
+from google.protobuf import descriptor_pool
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, MethodOptions
+from google.protobuf.message_factory import GetMessageClass
+
+from paxos_rsm.servicer.retiring import retire
+from paxos_rsm.util.protobuf import imports_first
+
+Descriptor: TypeAlias = Any
+"""Describes a file, service, method, message or field. Each implementation of protobuf has other classes for them."""
+F = TypeVar("F", bound="Callable[..., Any] | singledispatchmethod[Any]")
+
+
+def no_side_effects(method: F) -> F:
+    """Marks a method of a ServiceMachine as a query, like ``option idempotency_level = NO_SIDE_EFFECTS`` in its proto.
+
+    A query runs on one member, and must not change the state. It may wait for a change, and stream its responses.
+    A method that overrides a marked one needs its own mark, and so does each variant of a ``singledispatchmethod``.
+    """
+    vars(method.func if isinstance(method, singledispatchmethod) else method)["no_side_effects"] = True
+    return method
+
+
+class UserMethod:
+    """A method of a user's proto."""
+
+    def __init__(self, descriptor: Descriptor) -> None:
+        self.name: str = descriptor.name
+        self.path = _path_of(descriptor)
+        self.request_type = GetMessageClass(descriptor.input_type)
+        self.response_type = GetMessageClass(descriptor.output_type)
+        self.is_stream: bool = descriptor.server_streaming
+        self.is_query: bool = descriptor.GetOptions().idempotency_level == MethodOptions.NO_SIDE_EFFECTS
+
+    def code_in(self, cls: type) -> Any:
+        """Returns the function of a servicer that executes this method."""
+        code = getattr_static(cls, self.name)
+        return code.dispatcher.dispatch(self.request_type) if isinstance(code, singledispatchmethod) else code
+
+
+def find_method(path: str) -> UserMethod:
+    """Returns a method of an imported proto. Raises KeyError."""
+    return UserMethod(descriptor_pool.Default().FindMethodByName(path[1:].replace("/", ".")))
+
+
+class ServiceSchema:
+    """What a class offers. The constructor raises TypeError if that is nothing."""
+
+    def __init__(self, cls: type) -> None:
+        self.services: dict[str, Descriptor] = {}
+        self.served: dict[str, UserMethod] = {}
+        """The unary methods and streaming queries that the class implements, by path."""
+        self.refused_paths: list[str] = []
+        """The other streaming methods."""
+        for base in filter(_is_generated_servicer, cls.__mro__):
+            service = _service_of(base)
+            self.services[service.full_name] = service
+            for descriptor in service.methods:
+                method = UserMethod(descriptor)
+                method.is_query |= hasattr(method.code_in(cls), "no_side_effects")
+                if descriptor.client_streaming or (method.is_stream and not method.is_query):
+                    self.refused_paths.append(method.path)
+                elif getattr(cls, method.name) is not getattr(base, method.name):
+                    self.served[method.path] = method
+        self.methods = {path: method for path, method in self.served.items() if not method.is_stream}
+        """The methods that the terms declare."""
+        if not self.methods:
+            raise TypeError("derive the class from a generated servicer too, and implement a unary method")
+        files = imports_first(service.file for service in self.services.values())
+        self.file_names = {file.name for file in files}
+        retired = {name.strip("/").replace("/", ".") for name in getattr(cls, "retired_names", ())}
+        self.offered = {
+            path: m for path, m in self.served.items() if path[1:].replace("/", ".") not in retired
+        }
+        """The served methods that are not retired."""
+        self.files = [self._as_agreed(file, retired) for file in files]
+        """The protos with their imports, as in ``ServiceTerms.files``."""
+        if retired:
+            raise TypeError(
+                "retired_names must list the full names of unary methods, fields and enum values that the class still "
+                f"has, such as bank.Account.note. Remove or correct {min(retired)!r}"
+            )
+
+    def _as_agreed(self, file: Descriptor, retired: set[str]) -> bytes:
+        proto = FileDescriptorProto.FromString(file.serialized_pb)
+        for service in proto.service:
+            for method in reversed(file.services_by_name[service.name].methods):
+                if _path_of(method) not in self.methods:
+                    del service.method[method.index]
+        retire(proto, proto.package, retired)
+        return proto.SerializeToString()
+
+    def maps_in_commands(self) -> set[str]:
+        """Returns the full names of the map fields that the request of a command can contain, at any depth."""
+        messages = {each.request_type.DESCRIPTOR for each in self.methods.values() if not each.is_query}
+        while inner := inner_messages(messages) - messages:
+            messages |= inner
+        return {field.full_name for message in messages for field in message.fields if is_map(field)}
+
+
+schema_of = cache(ServiceSchema)
+
+
+def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
+    return {field.message_type for message in messages for field in message.fields if field.message_type}
+
+
+def is_map(field: Descriptor) -> bool:
+    return field.message_type is not None and field.message_type.GetOptions().map_entry
+
+
+def _is_generated_servicer(cls: type) -> bool:
+    return getattr(_registration_of(cls), "__module__", None) == cls.__module__
+
+
+def _registration_of(cls: type) -> Any:
+    return getattr(sys.modules.get(cls.__module__), f"add_{cls.__name__}_to_server", None)
+
+
+def _service_of(servicer: type) -> Descriptor:
+    """Returns the service of a generated class. Only the function that registers the class knows its full name."""
+    handlers: list[Any] = []
+    server = SimpleNamespace(
+        add_generic_rpc_handlers=handlers.extend, add_registered_method_handlers=lambda *_: None
+    )
+    _registration_of(servicer)(servicer, server)
+    with suppress(ImportError):  # x_pb2_grpc does not import x_pb2 if all messages are in other files
+        import_module(servicer.__module__.removesuffix("_grpc"))
+    return descriptor_pool.Default().FindServiceByName(handlers[0].service_name())
+
+
+def _path_of(method: Descriptor) -> str:
+    return f"/{method.containing_service.full_name}/{method.name}"
