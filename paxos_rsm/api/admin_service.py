@@ -8,20 +8,18 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import field
-from typing import Any
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
+from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.identity import Identities
 from paxos_rsm.api.source_hash import source_hash
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.replica.api import ReplicaHandle, ReplicaStatus
-from paxos_rsm.machines.base import Caller, StateMachine
-from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.failures import calling
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
 from paxos_rsm.util.logging import LogLevel
@@ -40,7 +38,7 @@ class AdminService:
     """Returns the status, and takes snapshots on demand."""
 
     _replica: ReplicaHandle
-    _machine: StateMachine
+    _hosting: Hosting
     _config: ServerConfig
     _identity: Identity
     _identities: Identities
@@ -55,7 +53,7 @@ class AdminService:
     """Taken at the start, because an installation may replace the files."""
 
     def __post_init__(self) -> None:
-        self._source_hash = source_hash(type(self._machine))
+        self._source_hash = source_hash(type(self._hosting.machine))
         self._replica.watch_install(self._forget_digest)
 
     def _forget_digest(self, _begins: bool) -> None:
@@ -106,36 +104,18 @@ class AdminService:
             self._replica.require_state()
             # The digest takes time in proportion to the state, so it is kept until something is applied.
             if self._digest is None or self._digest[0] != answer.applied_slot:
-                with calling(self._machine, "digest", answer.applied_slot):
-                    self._digest = answer.applied_slot, bytes(memoryview(self._machine.digest()))
+                machine = self._hosting.machine
+                with calling(machine, "digest", answer.applied_slot):
+                    self._digest = answer.applied_slot, bytes(memoryview(machine.digest()))
             answer.digest = self._digest[1]
         return answer
 
     def objects(self, caller: Caller | None) -> list[pb.ObjectOverview]:
         """Returns the replicated objects that a caller may query."""
-        if self._replica.waits_for_snapshot:
-            return []
-        store: Any = self._machine
-        if isinstance(store, KeyValueMachine):  # a query of an object starts with its name between zero bytes
-            machines: dict[str, Any] = {
-                name: machine
-                for name, machine in getattr(store, "objects", {}).items()
-                if not machine.is_deleted
-                and (caller is None or store.query_refusal(caller, b"\0%s\0" % name.encode()) is None)
-            }
-        else:
-            # The machine itself may be a single object, which has no name.
-            machines = {"": store} if hasattr(store, "is_own_form") else {}
-        listed = []
-        for name, machine in machines.items():
-            class_name, (count, size) = _class_name(machine.object), machine.size()
-            overview = pb.ObjectOverview(name=name, class_name=class_name, count=count, memory_bytes=size)
-            overview.timers = machine.timer_count()
-            listed.append(overview)
-        return listed
+        return [] if self._replica.waits_for_snapshot else self._hosting.objects(caller)
 
     def status(self, *, with_members: bool = True) -> pb.StatusResponse:
-        status, identity, machine = self._replica.status(), self._identity, self._machine
+        status, identity = self._replica.status(), self._identity
         leader = leader_of(status)
         answer = pb.StatusResponse(
             cluster_id=identity.cluster_id,
@@ -150,7 +130,6 @@ class AdminService:
             decided_slot=status.decided_slot,
             applied_slot=status.applied_slot,
             compacted_slot=status.compacted_slot,
-            revision=machine.revision if isinstance(machine, KeyValueMachine) else 0,
             log_bytes=status.log_bytes,
             memory_bytes=resources.memory_bytes(),
             leader_age_ms=status.leader_age_ms,
@@ -159,11 +138,7 @@ class AdminService:
             snapshot_slot=status.snapshot_slot,
             learner=is_learner(status, identity.member_id),
         )
-        if not isinstance(machine, KeyValueMachine | EffectStateMachine):
-            state = self._replica.state
-            answer.machine_class, answer.source_hash = _class_name(machine), self._source_hash
-            answer.code_version, answer.cluster_version = state.code_version, state.cluster_version
-            answer.awaits_own_version = getattr(self._machine, "awaits_own_version", False) is True
+        self._hosting.add_status(answer, self._replica.state, self._source_hash)
         if (configuration := status.configuration) is not None:
             voters, quorum = configuration.nodes, configuration.quorum
             answer.voters, answer.connected_voters = len(voters), len(voters & status.reachable)
@@ -203,10 +178,6 @@ class AdminService:
             for name, member_id in sorted(config.member_ids.items())
             if member_id  # a joining server does not know the ids of the others
         ]
-
-
-def _class_name(instance: object) -> str:
-    return f"{type(instance).__module__}:{type(instance).__qualname__}"
 
 
 def leader_of(status: ReplicaStatus) -> Member | None:

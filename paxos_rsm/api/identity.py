@@ -25,7 +25,7 @@ from typing import Any, NamedTuple, Protocol
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.api.observers import Auditor
 from paxos_rsm.api.signed_tokens import SignedTokens, SignedUser
-from paxos_rsm.machines.base import Caller, StateMachine
+from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import (
     INVALID_TOKEN,
     OLD_REVISION,
@@ -123,14 +123,14 @@ class Identities:
 
     def __init__(
         self,
-        machine: StateMachine | None,
+        store: KeyValueMachine | None,
         ttl_s: float = 300.0,
         clock: Callable[[], float] = time.monotonic,
         signed: SignedTokens | None = None,
         audit: Auditor | None = None,
     ) -> None:
         # Another state machine has no access control. It is off in an empty store.
-        self._machine = machine if isinstance(machine, KeyValueMachine) else KeyValueMachine(KvCodec())
+        self._machine = KeyValueMachine(KvCodec()) if store is None else store
         self._ttl_s = ttl_s
         self._clock = clock
         self._tokens: OrderedDict[str, _Token] = OrderedDict()

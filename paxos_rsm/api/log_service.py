@@ -1,13 +1,13 @@
 """``Admin.Log``: pages of this server's decided entries. It reads the log in memory, and needs no leader."""
 
 from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.log_summaries import BatchSummarizer, member_changes
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.paxos.log import entry_bytes
 from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, ConfigChange, Entry, Slot
 from paxos_rsm.core.replica.api import DecidedLog
 from paxos_rsm.errors import OutOfRange, Unavailable
-from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.wire.server_call import ServerCall
 
 PAGE_BYTES = 256 * 1024
@@ -15,9 +15,9 @@ PAGE_BYTES = 256 * 1024
 
 
 class LogService:
-    def __init__(self, log: DecidedLog, machine: StateMachine) -> None:
+    def __init__(self, log: DecidedLog, hosting: Hosting) -> None:
         self._log = log
-        self._batches = BatchSummarizer(machine)
+        self._batches = BatchSummarizer(hosting)
 
     async def Log(self, request: pb.LogRequest, _call: ServerCall) -> pb.LogResponse:
         slot, read_bytes = self._start_of(request), 0

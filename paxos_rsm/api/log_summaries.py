@@ -4,22 +4,19 @@ A summary has only the fields that this module copies by name. So values, argume
 on the server, even those of a command that is added later.
 """
 
-import re
 from collections.abc import Iterator
 from typing import Any
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto.admin_pb2 import LoggedCommand
+from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.pace import Pace
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.types import Batch, Slot, split_frames
-from paxos_rsm.machines.base import CLOCK, NewForm, StateMachine, Timeout, VersionedStateMachine
-from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.machines.base import CLOCK, NewForm, Timeout
 from paxos_rsm.machines.frames import BadFrame, Frame
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import FRAME_INDEX_BITS
-from paxos_rsm.servicer import is_service
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 STEP_COMMANDS = 200
@@ -41,20 +38,15 @@ SUBJECTS = {
 }
 """Formats of a request's subject, by its field in KvCommand."""
 
-NAMED_CALL = re.compile(rb"\0([^\0]+)\0([^\0]+)\0")
-"""The object and the method that precede a call's arguments; see ``objects/machine/with_objects.py``."""
-UNNAMED_CALL = re.compile(rb"([^\0]+)\0")
-TXN_WITH_CALLS = b"\0\0"
-
 
 class BatchSummarizer:
     """Decodes batches in short steps, because one batch can have tens of thousands of commands."""
 
-    def __init__(self, machine: StateMachine) -> None:
-        self._has_store = isinstance(machine, KeyValueMachine)
-        self._has_objects = isinstance(machine, EffectStateMachine)
-        self._notices = {CLOCK, *machine.versions} if isinstance(machine, VersionedStateMachine) else set()
-        self._service = type(machine) if is_service(type(machine)) else None
+    def __init__(self, hosting: Hosting) -> None:
+        self._hosting = hosting
+        self._has_store = hosting.store is not None
+        interfaces = hosting.interfaces
+        self._notices = set() if interfaces.versioned is None else {CLOCK, *interfaces.versions}
         self._pace = Pace()
         self._count = 0
 
@@ -86,16 +78,17 @@ class BatchSummarizer:
 
     def _timeout(self, timeout: Timeout) -> LoggedCommand:
         if timeout.timer in self._notices:
-            changes_class = isinstance(timeout, NewForm) and self._service is None
-            return LoggedCommand(op="change_class" if changes_class else "notice")
+            return LoggedCommand(op=self._hosting.new_form_op if isinstance(timeout, NewForm) else "notice")
         if self._has_store and timeout.timer > 0:  # the timers of objects are negative
             return LoggedCommand(op="lease_expire", subject=f"{timeout.timer:016x}")
         return LoggedCommand(op="timer")
 
     async def _command(self, data: bytes) -> LoggedCommand:
         summary = None
-        if self._has_store and self._has_objects and data.startswith(TXN_WITH_CALLS):
-            summary = await self._txn_with_calls(data.removeprefix(TXN_WITH_CALLS))
+        if (parts := self._hosting.split_txn(data)) is not None:
+            txn, calls = parts
+            if (summary := await self._store_command(txn)) is not None:
+                summary.success.extend([await self._call(call) for call in calls])
         elif self._has_store and not data.startswith(b"\0"):
             summary = await self._store_command(data)
         return await self._call(data) if summary is None else summary
@@ -103,27 +96,9 @@ class BatchSummarizer:
     async def _call(self, data: bytes) -> LoggedCommand:
         """Summarizes a call of an object or a service. Of any other command, it reveals only the size."""
         await self._pause_if_due()
-        if self._service is not None:
-            from paxos_rsm.servicer import calls, schema
-
-            if (path := calls.decode_call(data).path) in schema.schema_of(self._service).methods:
-                return LoggedCommand(op="call", subject=path[1:])
-        if self._has_objects and (call := (NAMED_CALL if self._has_store else UNNAMED_CALL).match(data)):
-            return LoggedCommand(
-                op="call", subject=b".".join(call.groups()).decode(errors="backslashreplace")
-            )
+        if method := self._hosting.method_in(data):
+            return LoggedCommand(op="call", subject=method)
         return LoggedCommand(op="command", size_bytes=len(data))
-
-    async def _txn_with_calls(self, data: bytes) -> LoggedCommand | None:
-        import msgspec  # only servers with objects have it
-
-        try:
-            txn, calls = msgspec.msgpack.decode(data, type=tuple[bytes, list[bytes]])
-        except msgspec.DecodeError:
-            return None
-        if (summary := await self._store_command(txn)) is not None:
-            summary.success.extend([await self._call(call) for call in calls])
-        return summary
 
     async def _store_command(self, data: bytes) -> LoggedCommand | None:
         try:

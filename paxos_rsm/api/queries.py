@@ -24,9 +24,8 @@ from paxos_rsm.api.observers import CallCounter
 from paxos_rsm.api.waiting_queries import WaitingQueries
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
-from paxos_rsm.machines.base import Caller, StateMachine
+from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.failures import describe_failure
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Range, Txn
 from paxos_rsm.util.futures import settle
 
@@ -45,15 +44,14 @@ async def until_readable(replica: ReplicaHandle) -> None:
 
 class Queries:
     def __init__(
-        self, replica: ReplicaHandle, machine: StateMachine, identities: Identities, *, has_streams: bool
+        self, replica: ReplicaHandle, identities: Identities, *, has_store: bool, has_streams: bool
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.replica = replica
-        self.machine = machine
         self.identities = identities
-        self.waiting = WaitingQueries(replica, machine)
+        self.waiting = WaitingQueries(replica)
         self.large = LargeAnswers()
-        self.has_streams = has_streams
+        self.has_store, self.has_streams = has_store, has_streams
         self.of_sessions = 0
         """Number of queries that sessions have executed."""
         self.counts: CallCounter | None = None
@@ -73,12 +71,11 @@ class Queries:
 
     def failure(self, error: Exception, request: bytes = b"") -> PaxosRsmError:
         """Logs an exception of the state machine's ``query``, and returns the error for its caller."""
-        described = describe_failure(self.machine, "query", self.replica.state.applied_slot, error)
+        state = self.replica.state
+        described = describe_failure(state.interfaces.original, "query", state.applied_slot, error)
         log.warning("a query failed: %s", described, exc_info=error)
         text = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
-        if not isinstance(self.machine, KeyValueMachine) and isinstance(
-            KvCodec().decode(request), Range | Txn
-        ):
+        if not self.has_store and isinstance(KvCodec().decode(request), Range | Txn):
             text += ". Reading keys needs the key-value store, but this server runs another state machine"
         return PaxosRsmError(text)
 

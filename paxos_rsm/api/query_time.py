@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable
 
 from paxos_rsm.core.replica.api import ReplicaHandle
-from paxos_rsm.machines.base import ClockStateMachine, StateMachine
 
 AGE_MS = 100
 """Maximum age of the time that a query sees, in milliseconds."""
@@ -18,10 +17,10 @@ REPEAT_S = 1.0
 
 
 class QueryTime:
-    def __init__(self, replica: ReplicaHandle, machine: StateMachine | None) -> None:
+    def __init__(self, replica: ReplicaHandle) -> None:
         self._loop = asyncio.get_running_loop()
         self._timers = replica.timers
-        self._machine = machine if isinstance(machine, ClockStateMachine) else None
+        self._machine = replica.state.interfaces.clock
         self.is_kept = self._machine is not None
         """Whether the state machine has a time."""
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()

@@ -50,7 +50,6 @@ from paxos_rsm.errors import (
     Unavailable,
 )
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.rpc.handlers import by_path
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig
@@ -92,7 +91,7 @@ class SessionService:
         self._ancestors = config.ancestors
         self.member_id = config.member_id
         self.incarnation = incarnation
-        self.has_store = isinstance(queries.machine, KeyValueMachine)
+        self.has_store = queries.has_store
         self.frame_bytes_max = config.tuning.frame_bytes_max
         self.results_bytes_max = config.tuning.results_bytes_max
         """Maximum size of data that waits for the client of a stream."""

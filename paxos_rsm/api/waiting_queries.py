@@ -10,7 +10,6 @@ from typing import NamedTuple, TypeAlias
 from paxos_rsm.api.query_time import QueryTime
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import DividedStateMachine, ObservableStateMachine, StateMachine
 from paxos_rsm.machines.failures import guarded
 
 log = logging.getLogger("paxos_rsm.services.waiting_queries")  # operators filter by this name
@@ -38,9 +37,10 @@ class WaitingQueries:
     Most changes may concern none of them. So a pause follows each pass, which limits them to a fifth of the CPU time.
     """
 
-    def __init__(self, replica: ReplicaHandle, machine: StateMachine | None = None) -> None:
+    def __init__(self, replica: ReplicaHandle) -> None:
+        interfaces = replica.state.interfaces
         self.closed = False
-        self.time = QueryTime(replica, machine)
+        self.time = QueryTime(replica)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Wake, _WaitingQuery] = {}
         self._is_due = False
@@ -54,12 +54,12 @@ class WaitingQueries:
         self._paused_until = 0.0
         self._spent_s = 0.0
         """Seconds that the queries took since the last pause."""
-        self._is_divided = isinstance(machine, DividedStateMachine)
+        self._is_divided = interfaces.divided is not None
         self._is_restoring = False
         """Whether another thread may be restoring the state machine, which must not be called then."""
-        self._machines_part_of = guarded(machine, "part_of", lambda: replica.state.applied_slot)
-        self._has_changed = guarded(machine, "has_changed", lambda: replica.state.applied_slot)
-        self._is_observable = isinstance(machine, ObservableStateMachine)
+        self._machines_part_of = guarded(interfaces.divided, "part_of", lambda: replica.state.applied_slot)
+        self._has_changed = guarded(interfaces.observable, "has_changed", lambda: replica.state.applied_slot)
+        self._is_observable = interfaces.observable is not None
         replica.watch_applied(self._applied)
         replica.watch_install(self._installing)
 

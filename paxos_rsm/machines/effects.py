@@ -5,10 +5,12 @@ Servers apply effects and run no commands. An effect applies only to the state a
 Otherwise it is *stale*. See docs/internals/protocol.md, "Effects", and ``core/replica/gate.py``.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias, runtime_checkable
+from typing import Any, NamedTuple, TypeAlias
 
 from paxos_rsm.machines.base import Caller, Position, Timeout
+from paxos_rsm.machines.internal import BeginStrict
 
 StateVersion: TypeAlias = tuple[int, int, int]
 """Names one state of an object: the ballot of the leader that computed it, and a number that this leader used once.
@@ -48,30 +50,40 @@ An effect is empty if its command needs none.
 """
 
 
-@runtime_checkable
-class EffectStateMachine(Protocol):
+class EffectStateMachine(ABC):
     """A VersionedStateMachine with effects. Its ``time_out`` ignores the timeouts that need one."""
 
     @property
+    @abstractmethod
     def snapshot_wanted(self) -> int:
         """The last slot before which the log needs a class that a deployment may change. Not part of the state."""
 
+    @abstractmethod
     def needs_effect(self, work: bytes | Timeout) -> bool:
         """Whether a command or timeout must wait in the leader's gate for its effect."""
 
+    @abstractmethod
     def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
         """Computes effects, each from the state after the previous one. Changes nothing. May call ``done`` at once."""
 
+    @abstractmethod
     def end_rounds(self) -> None:
         """Abandons the running round and frees the executor, because this server no longer leads."""
 
+    @abstractmethod
     def apply_effects(
         self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
     ) -> list[Any]:
         """Like ``apply_batch``, but stops before the first command whose effect is stale or missing."""
 
+    @abstractmethod
     def apply_timeouts(self, timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
         """Applies the effects of timeouts. Returns False if one is stale."""
 
+    @abstractmethod
     def add_parts(self, parts: Sequence[bytes]) -> None:
         """Keeps parts of a large effect or form in the state, until the last one follows."""
+
+    @abstractmethod
+    def strict_notices(self) -> Sequence[BeginStrict]:
+        """Returns the timeouts that begin the strict rules, to log once all members know them. Empty afterwards."""

@@ -23,7 +23,7 @@ from paxos_rsm.machines.base import (
     Timeout,
     require_known_version,
 )
-from paxos_rsm.machines.internal import NEW_TERMS
+from paxos_rsm.machines.internal import NEW_TERMS, PausingStateMachine
 from paxos_rsm.machines.slices import cut
 from paxos_rsm.machines.version_floor import NO_FORMS
 from paxos_rsm.servicer import calls
@@ -75,7 +75,7 @@ class _MemberState:
     """Times the runs of streams, in seconds. It stands still without a server, so that simulations are repeatable."""
 
 
-class ServiceMachine(SimpleTimedMachine):
+class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
     """Replicates a gRPC servicer, and serves it on the client port of every member.
 
     ::

@@ -10,12 +10,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from paxos_rsm import errors
 from paxos_rsm.api.deadlines import Deadlines
 from paxos_rsm.api.embedded import TIMEOUT_S
 from paxos_rsm.api.embedded_client import STEP_S, STOPPED, EmbeddedClient
+from paxos_rsm.api.hosting import MachinePort
 from paxos_rsm.api.methods import Methods, status_of_error
 from paxos_rsm.api.queries import UNCONFIRMED, PendingQuery, Queries
 from paxos_rsm.servicer import calls
@@ -35,15 +36,17 @@ PAUSED = "this call waits until every member runs the new code_version, or is re
 NO_LEADER = "not executed: this server has no leader; use another one"
 
 
-class ServicePort:
+class ServicePort(MachinePort):
     """Begins the calls of a user's service, and keeps them within the server's memory budget.
 
     The size of a response is known only after the method has run. So a call first reserves as much as the method's
     previous response took, which makes the rest of a burst wait before it is executed.
     """
 
-    def __init__(self, queries: Queries, client: EmbeddedClient, tuning: Tuning) -> None:
-        machine = self.machine = cast(ServiceMachine, queries.machine)
+    def __init__(
+        self, machine: ServiceMachine, queries: Queries, client: EmbeddedClient, tuning: Tuning
+    ) -> None:
+        self.machine = machine
         # A member that was cut off resends abandoned attempts until its session expires.
         if machine.idempotency_ms < tuning.session_timeout_ms:
             log.warning("idempotency_ms is below --session-timeout-ms, so a keyed call can run twice")
@@ -51,12 +54,13 @@ class ServicePort:
         self.queries = queries
         self.client = client
         self.schema = schema_of(type(machine))
+        self.service_names, self.file_names = self.schema.services.keys(), self.schema.file_names
+        self.method_paths = sorted(self.schema.offered)
         self.unconfirmed = Deadlines(TIMEOUT_S)
         """The calls that need a leader: for a read index, for a new time, or to send a command to."""
         self.free_bytes = tuning.pending_bytes_max
         """Capacity for further commands. The budget itself counts only large requests."""
-        self.of_callers: ServerCalls | None = None
-        """The calls at ``--listen-service-urls``. Only there does a certificate name a caller."""
+        self.of_callers: ServerCalls | None = None  # only there does a certificate name a caller
         self._keys = calls.logged_keys(machine.metadata_keys)
         self._response_bytes: Counter[str] = Counter()
         self._served = {

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines import base
 from paxos_rsm.machines.base import CLOCK, OneShot, Position, StateMachine, Timeout
+from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.breach import Breach, short
 
 NOTICE_MS = 1_700_000_000_123
@@ -20,7 +21,7 @@ HORIZON_MS = NOTICE_MS + 400 * 86_400_000
 """Later deadlines never expire. They may stand for "never", and a correct machine need not handle such a time."""
 DELAYS_MS = (0, 0, 1_000, 60_000, 3_600_000, 0, 0, 0)
 """How late each round of timeouts after the last command is. A delay reaches the work behind a periodic deadline."""
-CHECKED_INTERFACES = base.TimedStateMachine, base.CheckedStateMachine, base.ObservableStateMachine
+CHECKED_INTERFACES = frozenset({"timed", "checked", "observable"})
 
 
 class _Arming(NamedTuple):
@@ -40,9 +41,10 @@ class DrivenMachine:
         self._queries = queries
         self._waiting: dict[bytes, object] = {}
         """The result of ``part_of`` for each query whose answer is empty."""
-        self._is_timed = isinstance(machine, base.TimedStateMachine)
-        self._is_observable = isinstance(machine, base.ObservableStateMachine)
-        self._is_divided = isinstance(machine, base.DividedStateMachine)
+        interfaces = self._interfaces = interfaces_of(machine)
+        self._is_timed = interfaces.timed is not None
+        self._is_observable = interfaces.observable is not None
+        self._is_divided = interfaces.divided is not None
 
     def observe(self, at: Position) -> None:
         """Calls the methods that a server calls after it has applied a slot or a snapshot. Raises Breach."""
@@ -88,7 +90,7 @@ class DrivenMachine:
     def time_out(self, ended: Sequence[_Arming], timeouts: Sequence[Timeout], at: Position) -> None:
         """Delivers the time, and timeouts. Those of ``ended`` timers lost a race with a command, and are outdated."""
         machine = self.machine
-        if self._is_timed and getattr(machine, "versions", None):
+        if self._interfaces.versions:
             machine.time_out([Timeout(CLOCK, self.now_ms)], at)
         for timeout, _, was_armed in ended:
             self.timers.pop(timeout.timer, None)

@@ -5,9 +5,9 @@ commands and timeouts to its state machine (rules 7 and 11). The first server to
 stale. The others must agree, and the workload judges the results.
 """
 
-import inspect
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from paxos_rsm.core.codec.frames import decode_frame
@@ -15,20 +15,9 @@ from paxos_rsm.core.paxos.types import Batch, Entry, NodeId, Noop, Slot, split_f
 from paxos_rsm.lab.checks.marks import Marks
 from paxos_rsm.lab.checks.workload import KvWorkload, Workload
 from paxos_rsm.lab.engine.failure import Broken
-from paxos_rsm.machines.base import (
-    BatchStateMachine,
-    Caller,
-    CheckedStateMachine,
-    FormedStateMachine,
-    GuardedStateMachine,
-    Position,
-    StateMachine,
-    TimedStateMachine,
-    Timeout,
-)
-from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.machines.base import BatchStateMachine, Caller, Position, StateMachine, Timeout
 from paxos_rsm.machines.frames import BadFrame
-from paxos_rsm.machines.internal import StrictStateMachine
+from paxos_rsm.machines.interfaces import MachineWrapper, interfaces_of
 
 
 class _Batch(NamedTuple):
@@ -89,7 +78,6 @@ class Executions:
     def __init__(self, workload: Workload) -> None:
         self.workload = workload
         self._timed_out: Callable[[Sequence[Timeout]], None] | None = getattr(workload, "timed_out", None)
-        self._encoder: WatchedMachine | None = None
         self._sessions = _Sessions()
         self._newest: tuple[_Sessions, Entry] = self._sessions, Noop()
         """The newest entry, with the sessions before it."""
@@ -109,6 +97,10 @@ class Executions:
             self._runs.append(self._sessions.runs(slot, entry))
             self._results.append([])
         return self._runs[slot]
+
+    def length_of(self, slot: Slot, nth: int) -> int:
+        """Returns the number of commands in the ``nth`` run of a slot, or 0 if there is no such run."""
+        return len(self._runs[slot][nth].commands) if nth < len(self._runs[slot]) else 0
 
     def executes(
         self,
@@ -194,109 +186,75 @@ class Executions:
             raise Broken("11", f"{what} was answered {result!r}, not {expected!r}")
         return expected
 
-    def _encoded(self, result: Any) -> bytes:
-        if self._encoder is None:
-            self._encoder = WatchedMachine(0, self.workload.machine(), self)
+    def _encoded(self, result: Any) -> Any:
+        if type(result) is bytes or self._encoder is None:
+            return result
         return self._encoder.encode_result(result)
 
+    @cached_property
+    def _encoder(self) -> BatchStateMachine | None:
+        return interfaces_of(self.workload.machine()).batch
 
-class WatchedMachine:
-    """Wraps a state machine and reports each execution for checking. It has the same optional methods."""
+
+class WatchedMachine(MachineWrapper):
+    """Wraps a state machine, and reports each execution for checking."""
 
     def __init__(
         self, host: NodeId, machine: StateMachine, executions: Executions, marks: Marks | None = None
     ) -> None:
+        super().__init__(machine)
         self._host = host
-        self.machine = machine
         self._executions = executions
-        self._batch = machine if isinstance(machine, BatchStateMachine) else None
         self.marks = marks
         """None if this scenario needs no marks."""
-        if isinstance(machine, CheckedStateMachine):
-            self._digest_of_machine = machine.running_digest
-            self.running_digest = machine.running_digest if marks is None else self._marked_digest
-        if isinstance(machine, GuardedStateMachine):
-            self._guarded = machine
-            self.apply_as = self._apply_as
-        if isinstance(machine, TimedStateMachine):
-            self._timed = machine
-            self.take_timers, self.is_armed = machine.take_timers, machine.is_armed
-            self.time_out = self._time_out
-        self.has_effects = isinstance(machine, EffectStateMachine)
-        if isinstance(machine, EffectStateMachine):
-            self._with_effects = machine
-            self.needs_effect, self.add_parts = machine.needs_effect, machine.add_parts
-            self.begin_round, self.end_rounds = machine.begin_round, machine.end_rounds
-        self.versions: Mapping[int, int] = getattr(machine, "versions", {})
-        self.formed = getattr(machine, "formed", machine if isinstance(machine, FormedStateMachine) else None)
-        if self.formed is not None:
-            self.forms, self.announcements = self.formed.forms, self.formed.announcements
-        if isinstance(self.formed, StrictStateMachine):
-            self.strict_notices = self.formed.strict_notices
         self.ran = 0
         """Number of runs executed in the present slot."""
-
-    @property
-    def time_ms(self) -> int:
-        return getattr(self.formed, "time_ms", 0)
-
-    def has_read_time(self) -> bool:
-        return False
+        self._begun: tuple[list[bytes], list[Any]] = [], []
+        """The commands and results so far of a run that the machine gets one command at a time."""
 
     def apply(self, command: bytes, at: Position) -> bytes:
-        return self.encode_result(self.apply_batch((command,), at)[0])
+        result: bytes = self.machine.apply(command, at)
+        commands, results = self._begun
+        commands.append(command)
+        results.append(result)
+        if len(commands) >= self._executions.length_of(at.slot, self.ran):
+            self._begun = [], []
+            self._report(Position(at.slot, at.index + 1 - len(commands)), commands, results)
+        return result
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
-        if self._batch is not None:
-            results = self._batch.apply_batch(commands, at)
-        else:
-            apply = self.machine.apply
-            results = [apply(c, Position(at.slot, at.index + i)) for i, c in enumerate(commands)]
-        self._executions.executes(self._host, at, self.ran, commands, results)
-        self.ran += 1
-        return results
+        return self._report(at, commands, self.machine.apply_batch(commands, at))
 
-    def _apply_as(self, caller: Caller, commands: Sequence[bytes], at: Position) -> list[Any]:
-        results = self._guarded.apply_as(caller, commands, at)
-        self._executions.executes(self._host, at, self.ran, commands, results, caller)
-        self.ran += 1
-        return results
-
-    def _time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
-        self._timed.time_out(timeouts, at)
-        self._executions.times_out(self._host, at, self.ran, timeouts)
-        self.ran += 1
-
-    @property
-    def snapshot_wanted(self) -> int:
-        return self._with_effects.snapshot_wanted if self.has_effects else 0
+    def apply_as(self, caller: Caller, commands: Sequence[bytes], at: Position) -> list[Any]:
+        return self._report(at, commands, self.machine.apply_as(caller, commands, at), caller)
 
     def apply_effects(
         self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
     ) -> list[Any]:
-        results = self._with_effects.apply_effects(caller, commands, effects, at)
+        return self._report(at, commands, self.machine.apply_effects(caller, commands, effects, at), caller)
+
+    def _report(
+        self, at: Position, commands: Sequence[bytes], results: list[Any], caller: Caller | None = None
+    ) -> list[Any]:
         self._executions.executes(self._host, at, self.ran, commands, results, caller)
         self.ran += 1
         return results
 
+    def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        self.machine.time_out(timeouts, at)
+        self._report_timeouts(timeouts, at)
+
     def apply_timeouts(self, timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
-        are_fresh = self._with_effects.apply_timeouts(timeouts, effects, at)
-        self._executions.times_out(self._host, at, self.ran, timeouts)
-        self.ran += 1
+        are_fresh: bool = self.machine.apply_timeouts(timeouts, effects, at)
+        self._report_timeouts(timeouts, at)
         return are_fresh
 
-    def encode_result(self, result: Any) -> bytes:
-        if self._batch is not None and type(result) is not bytes:
-            return self._batch.encode_result(result)
-        return bytes(result)
-
-    def query(self, request: bytes) -> bytes:
-        return self.machine.query(request)
+    def _report_timeouts(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        self._executions.times_out(self._host, at, self.ran, timeouts)
+        self.ran += 1
 
     def snapshot(self) -> Iterable[bytes]:
-        slices = self.machine.snapshot()
-        if inspect.isgeneratorfunction(self.machine.snapshot):
-            slices = list(slices)  # SessionMachine would do this, but does not see the generator function
+        slices: Iterable[bytes] = self.machine.snapshot()
         return slices if self.marks is None else self.marks.prepend_to(slices)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -304,9 +262,9 @@ class WatchedMachine:
 
     def digest(self) -> bytes:
         """Returns a digest without the flaw (marks.py), which changes no answer."""
-        digest = self.machine.digest()
+        digest: bytes = self.machine.digest()
         return digest if self.marks is None else digest + bytes([self.marks.beginning])
 
-    def _marked_digest(self) -> bytes:
-        digest = self._digest_of_machine()
+    def running_digest(self) -> bytes:
+        digest: bytes = self.machine.running_digest()
         return digest if self.marks is None else digest + self.marks.packed()

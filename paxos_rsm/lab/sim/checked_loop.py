@@ -227,7 +227,7 @@ class CheckedLoop(ReplicaLoop):
     def can_corrupt_state(self) -> bool:
         """Whether its state is right and complete, so that the others could detect an error in it."""
         is_complete = not (self.replica.node.log.waits_for_state or self.replica.transfer.fetching)
-        is_comparable = self.watched.marks is not None and hasattr(self.watched, "running_digest")
+        is_comparable = self.watched.marks is not None and self.watched.interfaces.checked is not None
         return is_comparable and is_complete and not self._host.diverged
 
     def corrupt_state(self, flaw: int) -> None:

@@ -3,7 +3,7 @@
 A *round* is a batch of calls that the executor runs together, to compute their effects.
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import field
@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import msgspec
 
-from paxos_rsm.machines.effects import RoundDone, RoundStart, StateVersion, Work
+from paxos_rsm.machines.effects import EffectStateMachine, RoundDone, RoundStart, StateVersion, Work
 from paxos_rsm.objects.machine.executor import Executor, Job, JobKind, Objects, Ran
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.containers import ENCODE
@@ -49,7 +49,7 @@ class CallCounts:
     """Timers that raised any exception or were stopped, and attempts to run a timer that stays pending."""
 
 
-class RunsRounds(ABC):
+class RunsRounds(EffectStateMachine):
     """The base of the state machines with objects. It connects the leader's waiting commands to the executor.
 
     A round yields effects for a prefix of the work, in order, and leaves the state unchanged. A large effect is logged

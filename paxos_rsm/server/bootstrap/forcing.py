@@ -32,10 +32,10 @@ from paxos_rsm.core.wal.base import DrawBits
 from paxos_rsm.core.wal.files import FileSystem, storage_error
 from paxos_rsm.errors import DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.joining import check_name, renamed
-from paxos_rsm.server.bootstrap.machine_kind import check_rescue, kind_of
+from paxos_rsm.server.bootstrap.machine_kind import check_rescue
+from paxos_rsm.server.kinds import hosting_of
 from paxos_rsm.util.structs import record
 
 _SLOTS_LISTED_MAX = 5
@@ -191,7 +191,7 @@ class Survivor:
 
     def check(self, machine: StateMachine) -> None:
         """Raises ConfigError unless ``machine`` is the one that wrote this directory."""
-        check_rescue(self._directory, machine)
+        check_rescue(self._directory, hosting_of(machine))
 
     def force(self, machine: StateMachine, bump: int = 0) -> Identity:
         """Starts a new cluster in the directory, and raises the revision of a store by ``bump``.
@@ -201,8 +201,9 @@ class Survivor:
         self.check(machine)
         directory, files = self._directory, self._files
         old, replayed = directory.identity, self._replay(machine)
-        if bump and isinstance(machine, KeyValueMachine):
-            machine.bump_revision(bump)
+        hosting = hosting_of(machine)
+        if bump and hosting.store is not None:
+            hosting.store.bump_revision(bump)
         cluster_id, incarnation = (self._draw_bits(63) or 1 for _ in range(2))
         identity = Identity(
             cluster_id,
@@ -210,7 +211,7 @@ class Survivor:
             self._config.name,
             incarnation,
             joined=True,
-            machine_kind=kind_of(machine),
+            machine_kind=hosting.kind,
             machine_version=max(old.machine_version, replayed.version_floor.version),
             restored_from=directory.identity.restored_from,
             ancestors=lineage((old.cluster_id, *handed_down(old.ancestors, old.incarnation))),

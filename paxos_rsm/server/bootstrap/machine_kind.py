@@ -6,25 +6,14 @@ records the kind and the version. Releases up to 0.5.0 drop both, and the next s
 
 import logging
 
+from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.machines.base import StateMachine
-from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.kinds import RAW_KINDS, MachineKind, describe_kind
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor, version_of
+from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor
 from paxos_rsm.server.bootstrap.machine_code import NAME, MachineCode, recorded_raw_class
-from paxos_rsm.servicer import is_service
 
 log = logging.getLogger(__name__)
-
-
-def kind_of(machine: StateMachine) -> MachineKind:
-    if isinstance(machine, KeyValueMachine):
-        return MachineKind.STORE
-    if is_service(type(machine)):
-        return MachineKind.SERVICE
-    return MachineKind.OBJECT if isinstance(machine, EffectStateMachine) else MachineKind.RAW
 
 
 def has_entries(directory: DataDirectory) -> bool:
@@ -32,8 +21,8 @@ def has_entries(directory: DataDirectory) -> bool:
     return bool(directory.recovered.slots or directory.recovered.compacted_through)
 
 
-def check_start(directory: DataDirectory, machine: StateMachine) -> None:
-    """Raises ConfigError if ``machine`` must not replay the log of this directory."""
+def check_start(directory: DataDirectory, hosting: Hosting) -> None:
+    """Raises ConfigError if the machine must not replay the log of this directory."""
     if not has_entries(directory):
         return
     identity = directory.identity
@@ -41,41 +30,41 @@ def check_start(directory: DataDirectory, machine: StateMachine) -> None:
     # With a snapshot, the record may come from a mistaken start that failed to load it.
     if not kind and directory.snapshots.newest() is None and (name := recorded_raw_class(directory)):
         kind, evidence = MachineKind.RAW, f". According to {directory.path}/{NAME}, that is {name}"
-    if kind and kind != kind_of(machine):
+    if kind and kind != hosting.kind:
         raise ConfigError(
             f"the data directory {directory.path} belongs to {describe_kind(kind)}, but this server runs "
-            f"{describe_kind(kind_of(machine))}. Start it with the state machine that wrote the data{evidence}"
+            f"{describe_kind(hosting.kind)}. Start it with the state machine that wrote the data{evidence}"
         )
-    if version_of(machine) < identity.machine_version:
+    if hosting.code_version < identity.machine_version:
         raise ConfigError(
             f"the data directory {directory.path} needs version {identity.machine_version} of the state machine, but "
-            f"{type(machine).__qualname__} is version {version_of(machine)}. Install the newer code. To go back, "
-            "restore a backup from before the upgrade"
+            f"{type(hosting.machine).__qualname__} is version {hosting.code_version}. Install the newer code. "
+            "To go back, restore a backup from before the upgrade"
         )
 
 
-def check_rescue(directory: DataDirectory, machine: StateMachine) -> None:
+def check_rescue(directory: DataDirectory, hosting: Hosting) -> None:
     """Like :func:`check_start`, but a raw class must also have its recorded name, because a rescue deletes the log.
 
     The module may differ: a program that embeds its server may have defined the class in ``__main__``. After a crash,
     the code must be unchanged too.
     """
-    recorded, name = recorded_raw_class(directory), type(machine).__name__
-    is_recorded_raw = kind_of(machine) in RAW_KINDS and bool(recorded)
+    recorded, name = recorded_raw_class(directory), type(hosting.machine).__name__
+    is_recorded_raw = hosting.kind in RAW_KINDS and bool(recorded)
     if is_recorded_raw and recorded.rpartition(".")[2] != name:
         raise ConfigError(
             f"the state machine {recorded} wrote {directory.path}, but --machine names {name}. Correct --machine. "
             f"If the class was only renamed, delete {directory.path}/{NAME}"
         )
-    check_start(directory, machine)
+    check_start(directory, hosting)
     if is_recorded_raw:
-        MachineCode(directory, directory.files, [machine]).check_as(recorded)
+        MachineCode(directory, directory.files, [hosting.machine]).check_as(recorded)
 
 
-def record_kind(directory: DataDirectory, machine: StateMachine) -> None:
+def record_kind(directory: DataDirectory, kind: MachineKind) -> None:
     try:
-        if directory.identity.machine_kind != kind_of(machine):
-            directory.change_identity(machine_kind=kind_of(machine))
+        if directory.identity.machine_kind != kind:
+            directory.change_identity(machine_kind=kind)
     except OSError as error:  # a full disk must not keep a server from starting
         log.warning("cannot record the kind of the state machine: %s", error)
 

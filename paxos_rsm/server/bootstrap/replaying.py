@@ -14,8 +14,7 @@ from paxos_rsm.machines.base import Caller, Position, StateMachine
 from paxos_rsm.machines.failures import calling, guarded_slices
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.stored_log import StoredLog
-from paxos_rsm.servicer import is_service
-from paxos_rsm.servicer.text import call_text, result_text
+from paxos_rsm.server.kinds import hosting_of
 
 
 class LogReplay(SessionMachine):
@@ -25,7 +24,7 @@ class LogReplay(SessionMachine):
         self, log: StoredLog, machine: StateMachine, skip: Iterable[Position], show: Callable[[str], None]
     ) -> None:
         super().__init__(machine, decode_frame)
-        self._log, self._show = log, show
+        self._log, self._show, self._hosting = log, show, hosting_of(machine)
         self.to_skip = set(skip)
         """The positions to skip at which no command has been found yet."""
 
@@ -72,11 +71,7 @@ class LogReplay(SessionMachine):
 
     def _print(self, at: Position, mark: str, command: bytes, result: bytes | None = None) -> None:
         """Shows a command, or its result if that is given, as one escaped line."""
-        if is_service(type(self._machine)):
-            text = call_text(command) if result is None else result_text(command, result)
-        else:
-            text = repr(command if result is None else result)
-        self._show(f"{at.slot}.{at.index} {mark} {text}")
+        self._show(f"{at.slot}.{at.index} {mark} {self._hosting.show(command, result)}")
 
     def _failed(self, at: Position, count: int, method: str, what: str) -> MachineFailed:
         """Names the position as the output does, and omits the advice for servers."""

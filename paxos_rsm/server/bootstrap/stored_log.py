@@ -11,11 +11,11 @@ from paxos_rsm.core.datadir.identity import handed_down, read_identity
 from paxos_rsm.core.datadir.owners import check_owners
 from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
-from paxos_rsm.etcd.maintenance_service import name_of
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kinds import RAW_KINDS
 from paxos_rsm.server.bootstrap.machine_code import MachineCode, recorded_raw_class
-from paxos_rsm.server.bootstrap.machine_kind import check_start, kind_of
+from paxos_rsm.server.bootstrap.machine_kind import check_start
+from paxos_rsm.server.kinds import hosting_of
 
 
 def open_unchanged(path: Path) -> DataDirectory:
@@ -76,12 +76,13 @@ class StoredLog:
 
     def check(self, machine: StateMachine) -> bool:
         """Returns whether the code is known to be the server's. Raises ConfigError for another class or kind."""
-        if kind_of(machine) not in RAW_KINDS:
-            raise ConfigError(f"--machine must name a raw state machine, and {name_of(machine)} is not one")
+        hosting = hosting_of(machine)
+        if hosting.kind not in RAW_KINDS:
+            raise ConfigError(f"--machine must name a raw state machine, and {hosting.name} is not one")
         recorded, name = recorded_raw_class(self.directory), type(machine).__name__
         if recorded and recorded.rpartition(".")[2] != name:  # the module may have been __main__
             raise ConfigError(f"the state machine {recorded} wrote this log, but --machine names {name}")
-        check_start(self.directory, machine)
+        check_start(self.directory, hosting)
         try:
             return MachineCode(self.directory, self.directory.files, [machine]).check_as(recorded)
         except ConfigError:  # a server would refuse this change
@@ -91,4 +92,6 @@ class StoredLog:
         """Describes a backup of this cluster. Its lineage lets running clients follow a restore."""
         me = self.directory.identity
         ancestors = handed_down(me.ancestors, me.incarnation)
-        return BackupHead(0, me.cluster_id, me.member_id, slot, 0, name_of(machine), ancestors=ancestors)
+        return BackupHead(
+            0, me.cluster_id, me.member_id, slot, 0, hosting_of(machine).name, ancestors=ancestors
+        )

@@ -9,6 +9,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.replica.ticker import NO_AGE_MS
 from paxos_rsm.errors import DiskFull, Unavailable
+from paxos_rsm.server.kinds import hosting_of
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import joining, simulated, staged, staged_cluster, until
 from tests.unit.server.fakes import formed
@@ -72,7 +73,9 @@ async def test_a_forming_server_lists_the_founders_and_a_joining_one_only_itself
         (founder, [("n1", ids["n1"], True), ("n2", ids["n2"], False)]),
         (founder.joined_as(0xC1, 0x31), [("n1", 0x31, True)]),
     ):
-        status = AdminService(stage.replica, stage.machine, config, identity, stage.identities).status()
+        status = AdminService(
+            stage.replica, hosting_of(stage.machine), config, identity, stage.identities
+        ).status()
         assert (status.role, status.leader, status.learner) == ("forming", "", False)
         assert members_of(status, "name", "member_id", "connected") == expected
         assert tuple(status.members[0].client_urls) == config.client_urls

@@ -16,6 +16,7 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.types import Batch, join_frames
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
+from paxos_rsm.server.kinds import hosting_of
 
 PUBLIC_FIELDS = {"key", "range_end", "name", "user", "role"}
 PUT = KvCommand(put={"key": b"k", "value": b"v"}).SerializeToString()
@@ -23,7 +24,7 @@ PUT = KvCommand(put={"key": b"k", "value": b"v"}).SerializeToString()
 
 def summarize(machine, *commands, frames=(), with_routine=False):
     batch = Batch(join_frames([commands_frame(1, 1, 1, commands), *frames]))
-    return BatchSummarizer(machine).summarize(1, batch, with_routine=with_routine)
+    return BatchSummarizer(hosting_of(machine)).summarize(1, batch, with_routine=with_routine)
 
 
 def filled(field, depth=6):

@@ -10,11 +10,12 @@ from paxos_rsm._proto import maintenance_pb2 as pb
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
 from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.etcd.maintenance_service import ALARM_LEVEL, BLOB_BYTES, DISK_FULL, ETCD_VERSION, name_of
+from paxos_rsm.etcd.maintenance_service import ALARM_LEVEL, BLOB_BYTES, DISK_FULL, ETCD_VERSION
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetQuota
 from paxos_rsm.server.bootstrap.machine_loading import load_store
+from paxos_rsm.server.kinds import hosting_of
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.calls import refused
 from tests.stage import simulated, staged, staged_cluster
@@ -285,8 +286,8 @@ async def test_a_custom_state_machine_supports_hash_snapshot_and_status_but_not_
 
 
 def test_backups_name_a_machine_as_all_releases_do():
-    assert name_of(KeyValueMachine(KvCodec())) == "paxos_rsm.machines.kv.machine:KeyValueMachine"
+    assert hosting_of(KeyValueMachine(KvCodec())).name == "paxos_rsm.machines.kv.machine:KeyValueMachine"
     with_objects = load_store({"stock": "examples.inventory:Inventory"})
-    assert name_of(with_objects) == "paxos_rsm.machines.kv.with_objects:StoreWithObjects"
+    assert hosting_of(with_objects).name == "paxos_rsm.machines.kv.with_objects:StoreWithObjects"
     namesake = type("StoreWithObjects", (KeyValueMachine,), {"__module__": "shop"})
-    assert name_of(namesake(KvCodec())) == "shop:StoreWithObjects"
+    assert hosting_of(namesake(KvCodec())).name == "shop:StoreWithObjects"

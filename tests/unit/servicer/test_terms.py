@@ -16,6 +16,7 @@ from paxos_rsm.api.source_hash import source_hash
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine, new_uuid, no_side_effects, servicer_pb2
 from paxos_rsm.machines.base import VERSION, NewForm, Timeout
+from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.machines.version_floor import VersionFloor
 from paxos_rsm.servicer.calls import decode_call, decode_result, encode_call, response_of
 from paxos_rsm.testing.servicers import DrawnRequests
@@ -201,7 +202,7 @@ def test_old_code_is_refused_by_a_snapshot_and_by_every_notice():
     with pytest.raises(MachineFailed, match="needs version 2"):
         restored(echo(), new)
     with pytest.raises(MachineFailed, match="needs version 2"):
-        VersionFloor(echo()).apply(notice_of(new), slot=1)
+        VersionFloor(interfaces_of(echo())).apply(notice_of(new), slot=1)
 
 
 @pytest.mark.parametrize("own_forms", [{}, {VERSION: 7}])
@@ -212,7 +213,7 @@ def test_other_machines_with_announcements_have_no_version_floor(own_forms):
         def announcements(self, versions, others):
             return [Timeout(VERSION, 3)]
 
-    floor = VersionFloor(Formed())
+    floor = VersionFloor(interfaces_of(Formed()))
     floor.apply(notice_of(Formed()), slot=1)
     assert floor.version == 1
 

@@ -11,6 +11,7 @@ from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.core.replica.notices import Notices
 from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Position, Timeout
+from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.machines.internal import NO_FORM, BeginStrict
 from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
@@ -28,7 +29,7 @@ def notices(machine, version=1, *forms, clock=None, is_known=False):
         other_forms=lambda: {VERSION: {*forms}},
         all_know=lambda _: is_known,
     )
-    return Notices(machine, peers, clock, TICK_MS)
+    return Notices(interfaces_of(machine), peers, clock, TICK_MS)
 
 
 def store_without_keys():

@@ -213,33 +213,30 @@ def test_a_session_expires_only_by_an_entry_with_its_last_sequence_number(execut
 def test_a_watched_machine_forwards_every_method(machine, executions):
     inner = machine()
     machine_of_a = WatchedMachine(A, inner, executions)
-    is_batch = machine is BatchJournal
-    results = machine_of_a.apply_batch([b"a", b"b"], Position(2, 0))
-    assert results == ([1, 2] if is_batch else [b"1", b"2"])
-    assert machine_of_a.apply(b"c", Position(2, 2)) == b"3"
+    if machine is BatchJournal:
+        assert machine_of_a.apply_batch([b"a", b"b"], Position(2, 0)) == [1, 2]
+        assert machine_of_a.encode_result(*machine_of_a.apply_batch([b"c"], Position(2, 2))) == b"3"
+    else:
+        results = [machine_of_a.apply(each, Position(2, nth)) for nth, each in enumerate([b"a", b"b", b"c"])]
+        assert results == [b"1", b"2", b"3"]
     assert machine_of_a.ran == 2
     executions.applied(A, 2, machine_of_a.ran)
-    assert [machine_of_a.encode_result(result) for result in results] == [b"1", b"2"]
-    assert machine_of_a.encode_result(b"as it is") == b"as it is"
     assert machine_of_a.query(b"?") == b"a b c"
     assert machine_of_a.digest() == b"a\nb\nc"
     assert list(machine_of_a.snapshot()) == [b"a\nb\nc"]
     machine_of_a.restore([b"x\n", b"y"])
     assert inner.commands == [b"x", b"y"]
     with broken("11", "not nothing more"):
-        machine_of_a.apply_batch([b"c"], Position(2, 2))
+        machine_of_a.apply(b"c", Position(2, 2))
 
 
-def test_each_command_of_a_frame_has_its_own_position(executions):
-    seen = []
-
-    class Placed(Journal):
-        def apply(self, command, at):
-            seen.append(at)
-            return super().apply(command, at)
-
-    WatchedMachine(A, Placed(), executions).apply_batch([b"a", b"b"], Position(2, 0))
-    assert seen == [Position(2, 0), Position(2, 1)]
+def test_a_run_that_is_applied_command_by_command_is_checked_as_a_whole(executions):
+    machine = WatchedMachine(A, Journal(), executions)
+    machine.apply(b"a", Position(2, 0))
+    with broken("7", "executed 0 of 2 runs"):
+        executions.applied(A, 2, machine.ran)
+    with broken("11", "not [b'a', b'b'] at 0"):
+        machine.apply(b"c", Position(2, 1))
 
 
 class TimedJournal(Journal):

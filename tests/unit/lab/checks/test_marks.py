@@ -3,12 +3,14 @@
 import pytest
 
 from paxos_rsm.api.kv_codec import encode_command
+from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.lab.checks.executions import Executions, WatchedMachine
 from paxos_rsm.lab.checks.marks import Flaws, Marks
 from paxos_rsm.lab.checks.workload import KvWorkload
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.machines.sessions import SessionMachine
 from tests.unit.lab.sim.helpers import broken
 
 VOTERS = frozenset({1, 2, 3})
@@ -127,6 +129,7 @@ def test_a_generator_snapshot_shows_the_state_when_it_was_requested():
             return b"%d" % self.count
 
     machine = Counting()
-    view = WatchedMachine(1, machine, Executions(KvWorkload())).snapshot()
+    view = SessionMachine(WatchedMachine(1, machine, Executions(KvWorkload())), decode_frame).snapshot()
     machine.apply(b"", Position(1, 0))
-    assert list(view) == [b"0"]
+    SessionMachine(machine, decode_frame).restore(view)
+    assert machine.count == 0

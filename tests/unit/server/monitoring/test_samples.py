@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from paxos_rsm.api.figures import MachineFigures
 from paxos_rsm.server.monitoring import samples
 from paxos_rsm.server.monitoring.samples import Sampler
 from paxos_rsm.wire.memory_budget import Allocation, MemoryBudget
@@ -15,7 +16,7 @@ pytestmark = simulated
 
 async def test_each_sample_records_the_change_since_the_last(stage, tmp_path):
     local = stage.loop.replica.local
-    sampler = Sampler(stage.queries, tmp_path, {}, MemoryBudget(1, 1, 1, 1))
+    sampler = Sampler(stage.queries, MachineFigures(), tmp_path, {}, MemoryBudget(1, 1, 1, 1))
     running = asyncio.create_task(sampler.run())
     await until(lambda: sampler.columns().at_ms)
 
@@ -41,7 +42,7 @@ async def test_each_sample_records_the_change_since_the_last(stage, tmp_path):
 
 
 async def test_without_samples_there_are_empty_columns(stage, tmp_path):
-    sampler = Sampler(stage.queries, tmp_path / "missing", {}, MemoryBudget(1, 1, 1, 1))
+    sampler = Sampler(stage.queries, MachineFigures(), tmp_path / "missing", {}, MemoryBudget(1, 1, 1, 1))
     assert not sampler.columns().at_ms
     assert sampler.sync_p99_us == 0
 
@@ -59,7 +60,10 @@ async def test_a_server_returns_memory_after_bursts_unless_that_is_turned_off(mo
 
 async def test_memory_returns_to_the_system_once_after_a_burst(stage, tmp_path, monkeypatch):
     budget, returned = MemoryBudget(1, 1, 1, 1), []
-    sampler, holding = Sampler(stage.queries, tmp_path, {}, budget), Allocation(budget.requests, "a", print)
+    sampler, holding = (
+        Sampler(stage.queries, MachineFigures(), tmp_path, {}, budget),
+        Allocation(budget.requests, "a", print),
+    )
     for second, mb in enumerate((0, 100, 100, 1, 0, 0)):
         monkeypatch.setattr(
             samples, "return_free_memory", lambda at=second: asyncio.sleep(0, returned.append(at))

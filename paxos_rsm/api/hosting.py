@@ -1,0 +1,140 @@
+"""What a server must know about a kind of state machine, beyond applying its commands.
+
+:class:`Hosting` describes a raw state machine, and each other kind overrides what differs. ``server/kinds.py`` chooses
+the class. To give a kind a new ability, add a method here instead of asking for the kind.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack
+from typing import Protocol
+
+from paxos_rsm._proto.admin_pb2 import ObjectOverview, StatusResponse
+from paxos_rsm.api.embedded_client import EmbeddedClient
+from paxos_rsm.api.figures import MachineFigures
+from paxos_rsm.api.methods import Methods
+from paxos_rsm.api.queries import Queries
+from paxos_rsm.core.replica.api import ReplicaHandle, StateView
+from paxos_rsm.machines.base import Caller, SimpleMachine, StateMachine
+from paxos_rsm.machines.interfaces import interfaces_of
+from paxos_rsm.machines.kinds import MachineKind
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.version_floor import version_in
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.wire.server_call import ServerCalls
+
+
+class MachinePort(Protocol):
+    """The gRPC methods that a machine adds to a server."""
+
+    service_names: Collection[str]
+    method_paths: Sequence[str]
+    """The methods that ``paxos-rsm status`` lists."""
+    file_names: Collection[str]
+    """The proto files that describe the services, for reflection."""
+    of_callers: ServerCalls | None
+    """The calls at ``--listen-service-urls``. The server sets this if it has that port."""
+
+    def methods(self, built_in: Methods) -> Methods: ...
+
+
+class Hosting:
+    """A raw state machine in a server."""
+
+    kind = MachineKind.RAW
+    store: KeyValueMachine | None = None
+    has_port = False
+    """Whether the machine has gRPC methods. Their streams are queries that the server paces."""
+    new_form_op = "change_class"
+    """How ``paxos-rsm log`` names a notice with a new form."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self.machine = machine
+        self.interfaces = interfaces_of(machine)
+
+    # ---- the start -----------------------------------------------------------------------------------------
+
+    @property
+    def code_version(self) -> int:
+        return version_in(self.interfaces.versions)
+
+    @property
+    def users_machines(self) -> Sequence[StateMachine]:
+        """The machines that run code of users. The server records that code."""
+        return [self.machine]
+
+    def start_helpers(
+        self, stops: ExitStack, tuning: Tuning, kept: set[int], on_failed: Callable[[Exception], None]
+    ) -> None:
+        """Starts the child processes of a server that owns its process. Closing ``stops`` ends them.
+
+        They inherit only the descriptors ``kept``, which the user's modules have opened.
+        """
+
+    def open_port(
+        self, queries: Queries, client: Callable[[], EmbeddedClient], tuning: Tuning
+    ) -> MachinePort | None:
+        return None
+
+    # ---- backups -------------------------------------------------------------------------------------------
+
+    @property
+    def name(self) -> str:
+        """The class, as in ``--machine`` and in backups."""
+        return class_path(self.machine)
+
+    @property
+    def copies_state(self) -> bool:
+        """Whether a snapshot is a copy in memory, so that keeping it costs no more than taking a second one."""
+        is_dump = getattr(self.machine.snapshot, "__func__", None) is SimpleMachine.snapshot
+        return is_dump or self.interfaces.has_lazy_snapshot
+
+    # ---- status and monitoring -----------------------------------------------------------------------------
+
+    def add_status(self, status: StatusResponse, state: StateView, source_hash: str) -> None:
+        """Sets the fields that describe the machine."""
+        status.machine_class, status.source_hash = self.name, source_hash
+        status.code_version, status.cluster_version = state.code_version, state.cluster_version
+        status.awaits_own_version = self.interfaces.is_paused
+
+    def objects(self, caller: Caller | None) -> list[ObjectOverview]:
+        """Returns the replicated objects that a caller may query."""
+        return []
+
+    def figures(self, replica: ReplicaHandle) -> MachineFigures:
+        return MachineFigures()
+
+    # ---- the log -------------------------------------------------------------------------------------------
+
+    def method_in(self, command: bytes) -> str:
+        """Names the method that a logged command calls. Empty if it calls none."""
+        return ""
+
+    def split_txn(self, command: bytes) -> tuple[bytes, Sequence[bytes]] | None:
+        """Returns the store's part and the calls of a transaction that has calls. None for other commands."""
+        return None
+
+    def show(self, command: bytes, result: bytes | None = None) -> str:
+        """Returns a command, or its result if that is given, as one escaped line for ``paxos-rsm replay``."""
+        return repr(command if result is None else result)
+
+
+class StoreHosting(Hosting):
+    """The key-value store."""
+
+    kind = MachineKind.STORE
+    store: KeyValueMachine
+
+    def __init__(self, machine: KeyValueMachine) -> None:
+        super().__init__(machine)
+        self.store = machine
+
+    @property
+    def users_machines(self) -> Sequence[StateMachine]:
+        return []
+
+    def add_status(self, status: StatusResponse, state: StateView, source_hash: str) -> None:
+        status.revision = self.store.revision
+
+
+def class_path(instance: object) -> str:
+    return f"{type(instance).__module__}:{type(instance).__qualname__}"

@@ -1,0 +1,23 @@
+"""The one place that asks which kind a state machine is. It imports a kind's package only if the machine needs it."""
+
+from paxos_rsm.api.hosting import Hosting, StoreHosting
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.servicer import is_service
+
+
+def hosting_of(machine: StateMachine) -> Hosting:
+    if isinstance(machine, EffectStateMachine):
+        from paxos_rsm.objects.hosting.kinds import ObjectHosting, StoreWithObjectsHosting
+
+        return (
+            StoreWithObjectsHosting(machine)
+            if isinstance(machine, KeyValueMachine)
+            else ObjectHosting(machine)
+        )
+    if is_service(type(machine)):
+        from paxos_rsm.servicer.hosting import ServiceHosting
+
+        return ServiceHosting(machine)
+    return StoreHosting(machine) if isinstance(machine, KeyValueMachine) else Hosting(machine)
