@@ -25,7 +25,7 @@ from paxos_rsm.util.varint import length_delimited
 from tests.support.forms import short_or_long
 from tests.support.protos import compiled, release
 from tests.support.tallies import SecondTally
-from tests.support.till import ADD, AT, Entry, Till, notice_of, noticed, outcome, restored
+from tests.support.till import ADD, AT, Entry, Till, logged_terms, notice_of, noticed, outcome, restored
 
 FIELDS = "int32 a = 1; int32 b = 2; string s = 3; optional bool o = 4; Colour c = 5; M inner = 6;"
 PROTO = f"""
@@ -157,9 +157,7 @@ def test_new_limits_wait_for_the_next_version(caplog):
 
 def terms_of(machine):
     """Returns the version and the format of the terms in a machine's snapshot."""
-    data = b"".join(machine.snapshot()).removeprefix(b"paxos_rsm service\n")
-    head = servicer_pb2.ServiceSnapshot.FromString(data[8 : 8 + int.from_bytes(data[:8])])
-    terms = servicer_pb2.ServiceTerms.FromString(head.terms)
+    terms = servicer_pb2.ServiceTerms.FromString(logged_terms(machine))
     return terms.code_version, terms.format
 
 
