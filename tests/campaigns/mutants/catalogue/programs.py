@@ -6,8 +6,8 @@ PROGRAMS = (
     Mutant(
         name="unknown-outcome-told-as-none",
         at="client.transport.window:Window.expire",
-        old="UnknownOutcome(",
-        new="(lambda text: pending_error())(",
+        old="now, unknown)",
+        new="now, pending_error)",
         rule="rule 11",
         why="a command that was sent counts as not executed once its deadline has passed",
         program="store",

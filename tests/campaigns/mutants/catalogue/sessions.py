@@ -25,9 +25,8 @@ SESSIONS = (
         old="if frame.received_below >",
         new="""
             if frame.commands and 1 <= frame.first_seq < next_seq:
-                return Executed(
-                    frame.session, frame.first_seq, self._run(frame.commands, Position(slot, index)), next_seq
-                )
+                again = self._run(frame.commands, Position(slot, index), caller)
+                return Executed(frame.session, frame.first_seq, again, next_seq)
             if frame.received_below >
         """,
         rule="rule 11",
