@@ -39,9 +39,14 @@ class Edit:
         """The module of the function."""
         return f"paxos_rsm.{self.at.partition(':')[0]}"
 
+    @property
+    def function(self):
+        """The name of the function within its module."""
+        return self.at.partition(":")[2]
+
     def applied_to(self, source):
         """Returns the changed source of the module. Raises DoesNotApply."""
-        first, end = _lines_of(self.at.partition(":")[2], ast.parse(source))
+        first, end = lines_of(self.function, ast.parse(source))
         lines = source.splitlines(keepends=True)
         function = "".join(lines[first:end])
         found = re.findall(r"\s+".join(map(re.escape, self.old.split())), function)
@@ -55,7 +60,7 @@ class Edit:
         return "".join([*lines[:first], before, new, after, *lines[end:]])
 
 
-def _lines_of(function, tree):
+def lines_of(function, tree):
     """Returns the indexes of the first line of a function or class, and of the line after it."""
     for name in function.split("."):
         tree = next((node for node in ast.walk(tree) if getattr(node, "name", None) == name), None)
