@@ -13,8 +13,10 @@ import grpc
 from paxos_rsm.errors import ClientError
 from paxos_rsm.rpc.failures import ERRORS
 from paxos_rsm.servicer import calls
-from paxos_rsm.servicer.schema import UserMethod, find_method
+from paxos_rsm.servicer.schema import NO_PROTO_PLUS, UserMethod, find_method, wrong_message
 from paxos_rsm.wire.codes import StatusCode, StatusError
+
+__tracebackhide__ = True  # pytest: show the line that has called the stub
 
 REPLY_S = 0.5
 """Seconds in which the reply must arrive when the last wait has ended."""
@@ -77,11 +79,13 @@ class ServiceChannel:
         try:
             method = find_method(path)
         except KeyError:
-            raise ValueError(f"first import the _pb2 module that defines {path}") from None
+            raise ValueError(f"first import the _pb2 module that defines {path}. {NO_PROTO_PLUS}") from None
 
         def call(request: Any, timeout: float | None = None, metadata: Iterable[Any] | None = None) -> Any:
             if not isinstance(request, method.request_type):
-                raise TypeError(f"{method.name} takes {method.request_type.__name__} as its request")
+                raise wrong_message(
+                    f"{method.name} takes {method.request_type.__name__} as its request", request
+                )
             metadata = list(metadata or ())
             if unlisted := sorted({key for key, _ in metadata} - self._keys):
                 raise ValueError(f"metadata is logged. Omit {unlisted}, or list it in metadata_keys")

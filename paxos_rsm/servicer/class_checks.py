@@ -13,6 +13,7 @@ RESERVED_NAMES = frozenset(
     | {"idempotency_usage", "time_streams_by", "awaits_own_version"}
 )
 """The server relies on these. A servicer's helper named ``restore``, for example, would silently discard snapshots."""
+NOT_ASYNC = "Delete `async`, `await` and locks, and leave any I/O to a client (docs/build/port-a-servicer.md)"
 
 
 def check_name(owner: type, name: str) -> None:
@@ -43,7 +44,7 @@ def check_class(cls: Any, machine: type) -> None:
     hooks = [(name, getattr(cls, name)) for name in ("dump", "load", "next_deadline_ms", "on_deadline")]
     for name, code in [(each.name, each.code_in(cls)) for each in methods] + hooks:
         if iscoroutinefunction(code) or isasyncgenfunction(code):
-            raise TypeError(f"{name} must not be `async def`, because calls run one at a time")
+            raise TypeError(f"{name} must not be `async def`, because calls run one at a time. {NOT_ASYNC}")
     if not (maps := schema_of(cls).maps_in_commands()) <= set(cls.unordered_maps):
         raise TypeError(
             "a protobuf map iterates in a different order on each member. Use sorted() wherever you iterate or copy "

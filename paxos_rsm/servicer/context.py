@@ -124,6 +124,11 @@ def uuids_of(command: bytes, at: Position, time_ms: int) -> Iterator[UUID]:
         yield UUID(bytes=state.digest(), version=4)
 
 
+def uuids_in(context: FirstContext) -> Iterator[UUID] | None:
+    """Returns the IDs of a command, or None in a query. It is a function, because a context must get no new name."""
+    return context._uuids  # noqa: SLF001
+
+
 # These are functions, because a member of 0.8.0 must fail at the import. A missing method would make its state diverge.
 
 
@@ -142,7 +147,6 @@ def new_uuid(context: Any) -> UUID:
 
     The UUID follows from the command and its position in the log. It can be guessed, so never use it as a secret.
     """
-    uuids: Iterator[UUID] | None = context._uuids  # noqa: SLF001
-    if uuids is None:
+    if (uuids := uuids_in(context)) is None:
         raise ContextMisused("only a command can call new_uuid")
     return next(uuids)

@@ -9,6 +9,7 @@ from functools import partial
 from hashlib import blake2b
 from io import BytesIO
 from typing import Any, Self
+from uuid import UUID
 
 from google.protobuf.message import EncodeError
 
@@ -35,13 +36,15 @@ from paxos_rsm.servicer.context import (
     FirstContext,
     MethodEnded,
     ServiceContext,
+    uuids_in,
     uuids_of,
 )
 from paxos_rsm.servicer.receipts import Receipts
-from paxos_rsm.servicer.schema import ServiceSchema, UserMethod, schema_of
+from paxos_rsm.servicer.schema import ServiceSchema, UserMethod, schema_of, wrong_message
 from paxos_rsm.servicer.streams import StreamRun
 from paxos_rsm.servicer.terms import FIRST_FORMAT, FORMAT, Terms, decode_terms, normalized
 from paxos_rsm.util.protobuf import DECODE_ERRORS
+from paxos_rsm.util.running import RUNNING, run_as
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.codes import StatusCode
 
@@ -73,6 +76,9 @@ class _MemberState:
     """Whether ``time_ms`` was read since the latest query began."""
     clock: Callable[[], float] = float
     """Times the runs of streams, in seconds. It stands still without a server, so that simulations are repeatable."""
+    timed_out_at: Position | None = None
+    earlier_timeouts: int = 0
+    """The position of the latest frame with timeouts, and the number of such frames before it at that position."""
 
 
 class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
@@ -223,6 +229,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
     def __execute(self, agreed: UserMethod, request: bytes, context: FirstContext) -> bytes:
         """Calls the user's method with the local message classes, and encodes its outcome."""
         own = self.__schema.served[agreed.path]
+        before, RUNNING.code = RUNNING.code, (self, uuids_in(context))
         try:
             response = getattr(self, own.name)(own.request_type.FromString(request), context)
             if isinstance(context, StreamRun):
@@ -230,7 +237,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
                 response = own.response_type()
             if not (context.status or context.is_waiting):
                 if not isinstance(response, own.response_type):
-                    raise TypeError(f"{own.name} must return {own.response_type.__name__}")
+                    raise wrong_message(f"{own.name} must return {own.response_type.__name__}", response)
                 return success(normalized(agreed.response_type, response.SerializePartialToString()))
         except MethodEnded:
             pass
@@ -239,6 +246,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         except Exception as error:
             log.exception("%s raised an exception%s", own.path, "" if own.is_query else HOW_TO_FIX)
             context.message = str(error) if isinstance(error, ContextMisused) else context.message or RAISED
+        finally:
+            RUNNING.code = before
         if context.is_waiting:
             return NO_ANSWER
         trailers = context.trailers if isinstance(context, ServiceContext) else ()
@@ -292,7 +301,14 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
                     self.__refuse_if_old(terms)
                     self.__adopt(terms)
         self.__refuse_if_old(self.__terms)  # even the time alone may have made the old code run on_deadline
-        super().time_out(timeouts, at)
+        member = self.__member
+        member.earlier_timeouts = member.earlier_timeouts + 1 if member.timed_out_at == at else 0
+        member.timed_out_at = at
+        run_as((self, self.__deadline_uuids(at, member.earlier_timeouts)), super().time_out, timeouts, at)
+
+    def __deadline_uuids(self, at: Position, earlier_timeouts: int) -> Iterator[UUID]:
+        """Yields the IDs of ``on_deadline``, in a permanent format. Being lazy, it reads the time of this frame."""
+        yield from uuids_of(b"deadline %d" % earlier_timeouts, at, self.time_ms)
 
     def __adopt(self, terms: Terms | None, dump: bytes | None = None) -> None:
         self.__terms, self.__old_dump = terms, None
@@ -330,7 +346,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         """Override this together with :meth:`next_deadline_ms`. Any exception in it stops the member."""
 
     def take_timers(self) -> Sequence[OneShot]:
-        return () if self.awaits_own_version else super().take_timers()
+        return () if self.awaits_own_version else run_as((self, None), super().take_timers)
 
     def snapshot(self) -> Iterator[bytes]:
         head = ServiceSnapshot(
@@ -339,7 +355,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
             terms=self.__terms.encoded if self.__terms else b"",
             receipts=self.__receipts,
         ).SerializeToString()
-        dump = self.dump() if self.__old_dump is None else self.__old_dump
+        dump = run_as((self, None), self.dump) if self.__old_dump is None else self.__old_dump
         return cut([MAGIC, len(head).to_bytes(LENGTH_BYTES), head, dump])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -350,9 +366,10 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         self.cluster_version, self.time_ms = head.cluster_version, head.time_ms
         terms, dump = decode_terms(head.terms) if head.terms else None, data.read()
         self.__receipts = Receipts(head.receipts)
+        self.__member.timed_out_at = None  # a restored cluster repeats positions
         require_known_version(self)  # the checks come first, because the wrong code may fail in `load`
         self.__adopt(terms, dump)
-        super().restore([dump])
+        run_as((self, None), super().restore, [dump])
 
     def digest(self) -> bytes:
         """Returns a 16-byte hash of :meth:`dump`, the time, the terms and the results of keyed calls."""

@@ -19,6 +19,9 @@ from paxos_rsm.util.protobuf import imports_first
 Descriptor: TypeAlias = Any
 """Describes a file, service, method, message or field. Each implementation of protobuf has other classes for them."""
 F = TypeVar("F", bound="Callable[..., Any] | singledispatchmethod[Any]")
+NO_PROTO_PLUS = (
+    "Stubs and messages of proto-plus do not work: generate them from the .proto with grpc_tools.protoc"
+)
 
 
 def no_side_effects(method: F) -> F:
@@ -53,6 +56,12 @@ def find_method(path: str) -> UserMethod:
     return UserMethod(descriptor_pool.Default().FindMethodByName(path[1:].replace("/", ".")))
 
 
+def wrong_message(rule: str, message: object) -> TypeError:
+    """Returns the error for a message of another class. A class of proto-plus has the same name as the right one."""
+    is_proto_plus = type(type(message)).__module__ == "proto.message"
+    return TypeError(f"{rule}. {NO_PROTO_PLUS}" if is_proto_plus else rule)
+
+
 class ServiceSchema:
     """What a class offers. The constructor raises TypeError if that is nothing."""
 
@@ -75,7 +84,9 @@ class ServiceSchema:
         self.methods = {path: method for path, method in self.served.items() if not method.is_stream}
         """The methods that the terms declare."""
         if not self.methods:
-            raise TypeError("derive the class from a generated servicer too, and implement a unary method")
+            raise TypeError(
+                f"derive the class from a generated servicer too, and implement a unary method. {NO_PROTO_PLUS}"
+            )
         files = imports_first(service.file for service in self.services.values())
         self.file_names = {file.name for file in files}
         retired = {name.strip("/").replace("/", ".") for name in getattr(cls, "retired_names", ())}
@@ -136,7 +147,10 @@ def _service_of(servicer: type) -> Descriptor:
     _registration_of(servicer)(servicer, server)
     with suppress(ImportError):  # x_pb2_grpc does not import x_pb2 if all messages are in other files
         import_module(servicer.__module__.removesuffix("_grpc"))
-    return descriptor_pool.Default().FindServiceByName(handlers[0].service_name())
+    try:
+        return descriptor_pool.Default().FindServiceByName(name := handlers[0].service_name())
+    except KeyError:
+        raise TypeError(f"first import the _pb2 module that defines {name}. {NO_PROTO_PLUS}") from None
 
 
 def _path_of(method: Descriptor) -> str:

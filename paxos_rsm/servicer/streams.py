@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from paxos_rsm._proto.servicer_pb2 import ServiceCall, ServiceResult
 from paxos_rsm.servicer.calls import NO_ANSWER
 from paxos_rsm.servicer.context import ContextMisused, ServiceContext
-from paxos_rsm.servicer.schema import UserMethod
+from paxos_rsm.servicer.schema import UserMethod, wrong_message
 from paxos_rsm.wire.codes import StatusCode
 
 FULL_STEPS, FULL_BYTES, FULL_S = 1_000, 1 << 20, 0.01
@@ -58,7 +58,7 @@ class StreamRun(ServiceContext):
         """Runs the generator until it ends, or raises an exception."""
         for response in responses:
             if not isinstance(response, method.response_type):
-                raise TypeError(f"{method.name} must yield {method.response_type.__name__}")
+                raise wrong_message(f"{method.name} must yield {method.response_type.__name__}", response)
             self._responses.append(response.SerializePartialToString(deterministic=True))
             self._size_bytes += len(self._responses[-1])
             is_too_large = len(self._responses) > RESPONSES_MAX or self._size_bytes > BYTES_MAX

@@ -1,0 +1,40 @@
+"""Which replicated code runs in this thread. ``paxos_rsm.logged`` takes its time and its IDs from that code."""
+
+import threading
+from collections.abc import Callable, Iterator
+from enum import Enum
+from typing import Any, Protocol, TypeAlias, TypeVar
+from uuid import UUID
+
+T = TypeVar("T")
+
+FINDINGS_VARIABLE = "_PAXOS_RSM_FINDINGS_FILE"
+"""Makes a server watch its commands (``determinism.py``), and report to this file. Only a local cluster sets it."""
+
+
+class HasTime(Protocol):
+    @property
+    def time_ms(self) -> int: ...
+
+
+class OtherCode(Enum):
+    RAW = "a command of a raw state machine, which has no logged IDs, and perhaps no time"
+
+
+RunningCode: TypeAlias = tuple[HasTime, Iterator[UUID] | None] | OtherCode | None
+"""A service with its IDs, which only commands and deadlines have. None: code that need not be deterministic."""
+
+
+class _Running(threading.local):  # a ContextVar would leak into the tasks and callbacks that a method starts
+    code: RunningCode = None
+
+
+RUNNING = _Running()
+
+
+def run_as(code: RunningCode, function: Callable[..., T], *arguments: Any) -> T:
+    before, RUNNING.code = RUNNING.code, code
+    try:
+        return function(*arguments)
+    finally:
+        RUNNING.code = before
