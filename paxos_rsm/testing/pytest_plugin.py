@@ -83,16 +83,23 @@ def paxos_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[L
     It is a :class:`paxos_rsm.testing.LocalCluster` with ``endpoints``, ``cluster["n1"].kill()``, ``stop()``, ``cont()``
     and ``restart()``. Its ``client()`` returns a :class:`paxos_rsm.Client`. If the test fails, the last lines of the
     servers' logs are shown.
+
+    With a service or a raw state machine, a :class:`paxos_rsm.testing.DeterminismWarning` after the test names each
+    suspect line of its commands, and says if the members' states differ. ``checked=False`` turns that off.
     """
     from paxos_rsm.lab.local.cluster import LocalCluster
+    from paxos_rsm.util.determinism import warn
 
     servers, machine, options = _marked(request, LocalCluster)
     options.setdefault("directory", tmp_path / "paxos_cluster")
+    options.setdefault("checked", True)
     cluster = LocalCluster(servers, machine=machine, **options)
     failed_before = request.session.testsfailed
     try:
         cluster.start()
         yield cluster
+        for finding in cluster.findings():
+            warn(finding)
     finally:
         if request.session.testsfailed > failed_before:
             for server in cluster:

@@ -53,6 +53,12 @@ ALLOWED = {
     ),
     "wire/tls_listener.py": (PRIVATE, "32 KiB per TLS connection instead of 256; asyncio has no setting"),
     "wire/transport_cycles.py": (PRIVATE, "each closed transport would stay until a full garbage collection"),
+    # Test tools
+    "util/determinism.py": (
+        TRACING,
+        FRAMES,
+        "names the line of a command that reads a clock; never in production",
+    ),
     # Replicated objects
     "objects/machine/calls.py": (FRAMES, "names the user's line in an error"),
     "objects/state/stack.py": (CTYPES, "the documented depth of calls, on every version of Python"),

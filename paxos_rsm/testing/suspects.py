@@ -1,0 +1,37 @@
+"""Finds the lines of a machine's commands and timers that may not be deterministic, for ``simulate``."""
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+
+from paxos_rsm.machines.base import Position, StateMachine, Timeout
+from paxos_rsm.machines.interfaces import MachineWrapper
+from paxos_rsm.testing.contract import LoggedCommand, with_notice
+from paxos_rsm.testing.optional_checks import DrivenMachine, expire_all
+from paxos_rsm.util.determinism import CommandWatcher
+
+
+class _SuspectedMachine(MachineWrapper):
+    """Only commands and timeouts are watched, because queries may read a clock."""
+
+    def __init__(self, machine: StateMachine, watcher: CommandWatcher) -> None:
+        super().__init__(machine)
+        self._watcher = watcher
+
+    def apply(self, command: bytes, at: Position) -> bytes:
+        result: bytes = self._watcher.run(self.machine.apply, command, at)
+        return result
+
+    def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        self._watcher.run(self.machine.time_out, timeouts, at)
+
+
+def suspect_lines(make: Callable[[], StateMachine], logs: Iterable[Sequence[LoggedCommand]]) -> list[str]:
+    """Runs each log on a new machine, and then its timers. Returns a message for each suspect line."""
+    watcher = CommandWatcher()
+    for commands in filter(None, logs):
+        with suppress(Exception):  # other checks report what fails here
+            machine = _SuspectedMachine(with_notice(make()), watcher)
+            for at, data in commands:
+                machine.apply(data, at)
+            expire_all([DrivenMachine(machine)], commands[-1].at)
+    return list(watcher.findings.values())

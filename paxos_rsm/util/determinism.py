@@ -1,0 +1,151 @@
+"""Names the lines of a command that read a clock, draw random numbers, start a thread or use the network.
+
+It only reports them, because such a value may never reach the state. Only test tools switch it on. It uses
+``sys.setprofile``, because audit hooks see no clocks, and ``sys.monitoring`` needs Python 3.12.
+"""
+
+import linecache
+import random
+import sys
+import sysconfig
+import warnings
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import date
+from pathlib import Path
+from socket import socket
+from types import FrameType
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+ACCEPTED = "# paxos-rsm: ok"
+"""The comment that accepts a line, and everything that the line calls."""
+EVENTS_MAX, RUN_EVENTS_MAX = 5_000_000, 200_000
+"""Maximum calls and returns to watch in all, and in one run. Watching is slow, and must not cause an election."""
+
+CLOCK = "reads the clock. Use self.time_ms, or in a service logged.now() or logged.time() from paxos_rsm"
+RANDOM = "draws random values. In a service, use logged.uuid4() from paxos_rsm, or Random(logged.uuid4().int)"
+THREAD = "starts a thread or a task, which runs outside the log. Use next_deadline_ms and on_deadline"
+NETWORK = "uses the network or another program, on every member and at each replay. Let a client do that"
+BY_PRIORITY = (CLOCK, RANDOM, THREAD, NETWORK)
+"""A line is blamed for the last of its causes. An HTTP request, for example, also reads the clock."""
+
+CAUSE_OF_FUNCTION = {
+    **dict.fromkeys(["time.time", "time.time_ns", "time.monotonic", "time.monotonic_ns"], CLOCK),
+    **dict.fromkeys(["posix.urandom", "nt.urandom", "_uuid.generate_time_safe"], RANDOM),
+    **dict.fromkeys(["_thread.start_new_thread", "_thread.start_joinable_thread"], THREAD),
+    **dict.fromkeys(["_socket.getaddrinfo", "_socket.gethostbyname"], NETWORK),
+    **dict.fromkeys(["_posixsubprocess.fork_exec", "posix.posix_spawn", "posix.system"], NETWORK),
+}
+CAUSE_OF_MODULE = {
+    **dict.fromkeys(["asyncio.base_events", "concurrent.futures.thread"], THREAD),
+    **dict.fromkeys(["grpc._channel", "paxos_rsm.client.background"], NETWORK),
+}
+"""The modules that pass their work to compiled code or to another thread, where no profiler sees it."""
+HARMLESS = (
+    *("importlib.", "logging.", "pdb.", "paxos_rsm.util.os.spool."),  # the last one prints in a server
+    *("loguru.", "opentelemetry.", "prometheus_client.", "sentry_sdk.", "structlog."),
+)
+"""The packages and modules that may use clocks and threads, because they return nothing of that."""
+NOT_A_FILE_OF_USERS = "<", sysconfig.get_path("stdlib")
+GLOBAL_GENERATOR = random.random.__self__  # type: ignore[attr-defined]
+
+
+class DeterminismWarning(UserWarning):
+    """A command may act differently on each member.
+
+    It becomes an error only through a filter that names this class, so ``-W error`` still only shows it.
+    """
+
+
+def warn(finding: str) -> None:
+    try:
+        warnings.warn_explicit(finding, DeterminismWarning, "paxos_rsm", 0)
+    except DeterminismWarning:
+        if any(action == "error" and kind is DeterminismWarning for action, _, kind, *_ in warnings.filters):
+            raise
+        warnings.showwarning(finding, DeterminismWarning, "paxos_rsm", 0)
+
+
+class CommandWatcher:
+    """Runs commands, and notes their suspect lines. It raises nothing in them, and yields to another profiler."""
+
+    def __init__(self, report: Callable[[str], object] = lambda finding: None) -> None:
+        """``report`` gets each new finding, after the run that has caused it."""
+        self.findings: dict[str, str] = {}
+        """The message for each place."""
+        self._report = report
+        self._causes: dict[str, str] = {}
+        """What each place of the current run has done."""
+        self._events = self._events_max = 0
+
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        if self._events >= EVENTS_MAX or sys.getprofile() is not None:  # cProfile could not be put back
+            return function(*arguments)
+        self._events_max = self._events + RUN_EVENTS_MAX
+        sys.setprofile(check := self._check)
+        try:
+            return function(*arguments)
+        finally:
+            if sys.getprofile() is check:
+                sys.setprofile(None)
+            self._report_new()
+
+    def _check(self, frame: FrameType, event: str, function: Any) -> None:
+        self._events += 1
+        if self._events > self._events_max:
+            sys.setprofile(None)
+        elif event == "c_call" and (cause := _cause_of(frame, function)) and (place := _place_of(frame)):
+            self._causes[place] = max(cause, self._causes.get(place, cause), key=BY_PRIORITY.index)
+
+    def _report_new(self) -> None:
+        causes, self._causes = self._causes, {}
+        for place, cause in causes.items():
+            if place not in self.findings:
+                self.findings[place] = f"{place}: a command {cause}. If this is harmless, add `{ACCEPTED}`"
+                self._report(self.findings[place])
+
+
+def reporting_to(path: Path) -> CommandWatcher:
+    """Returns a watcher that appends its findings to a file, one per line."""
+
+    def report(finding: str) -> None:
+        with suppress(OSError), path.open("a", encoding="utf-8", errors="replace") as file:
+            file.write(f"{finding}\n")
+
+    return CommandWatcher(report)
+
+
+def _cause_of(frame: FrameType, function: Any) -> str | None:
+    """Says what is wrong with a call of a built-in function from ``frame``, if anything."""
+    owner, name, module = function.__self__, function.__name__, frame.f_globals.get("__name__", "")
+    if name in ("now", "utcnow", "today") and isinstance(owner, type) and issubclass(owner, date):
+        return CLOCK
+    if owner is GLOBAL_GENERATOR or (
+        name == "seed" and module == "random" and frame.f_locals.get("a") is None
+    ):
+        return RANDOM
+    if name.startswith(("connect", "send")) and isinstance(owner, socket):
+        return NETWORK
+    return CAUSE_OF_MODULE.get(module) or CAUSE_OF_FUNCTION.get(f"{function.__module__}.{name}")
+
+
+def _place_of(frame: FrameType | None) -> str | None:
+    """Returns the innermost line of the user, as ``file:number``. None if there is none, or the call is accepted."""
+    places: list[tuple[str, bool, str]] = []
+    while frame is not None and (code := frame.f_code) is not CommandWatcher.run.__code__:
+        file, module = code.co_filename, f"{frame.f_globals.get('__name__')}."
+        # The garbage collector may run any object's finalizer in the middle of a command.
+        if module.startswith(HARMLESS) or code.co_name == "__del__":
+            return None
+        package, is_installed = module.partition(".")[0], "-packages" in file
+        if package != "paxos_rsm" and (is_installed or not file.startswith(NOT_A_FILE_OF_USERS)):
+            if ACCEPTED in linecache.getline(file, frame.f_lineno or 0):
+                return None
+            places.append((package, is_installed, f"{file}:{frame.f_lineno}"))
+        frame = frame.f_back
+    # The outermost place is the command. Its package may be installed too, and the other installed ones are libraries.
+    return next(
+        (place for package, installed, place in places if not installed or package == places[-1][0]), None
+    )
