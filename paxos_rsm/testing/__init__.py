@@ -1,8 +1,9 @@
 """Tools to test against paxos_rsm, and to test state machines and programs that use it.
 
-``simulate`` looks for bugs in a state machine, ``simulate_program`` in a whole program. ``LocalCluster`` runs servers
-in separate processes, ``InProcessCluster`` in this one. pytest finds the fixtures ``paxos_cluster`` and
-``paxos_cluster_inprocess`` automatically. Read ``simulation`` first. Most other names come from ``paxos_rsm.lab``.
+``simulate`` looks for bugs in a state machine, ``simulate_program`` in a whole program. ``ServiceTester`` calls a
+service without servers. ``LocalCluster`` runs servers in separate processes, ``InProcessCluster`` in this one. pytest
+finds the fixtures ``paxos_cluster`` and ``paxos_cluster_inprocess`` automatically. Read ``simulation`` first. Most
+other names come from ``paxos_rsm.lab``.
 
 Each name is imported on first use, because pytest imports this package in every project where it is installed.
 """
@@ -17,13 +18,16 @@ if TYPE_CHECKING:
     from paxos_rsm.lab.local.links import CLIENTS, Links
     from paxos_rsm.lab.local.ports import PortHolder, port_is_free
     from paxos_rsm.lab.world.program import ProgramFailed, World, simulate_program
+    from paxos_rsm.testing.service_tester import ServiceTester
     from paxos_rsm.testing.simulation import CommandWorkload, SimulationFailed, SimulationReport, simulate
+    from paxos_rsm.util.determinism import DeterminismWarning
 
 __all__ = [
     "CLIENTS",
     "BlockingCluster",
     "BlockingServer",
     "CommandWorkload",
+    "DeterminismWarning",
     "FaultUnavailable",
     "InProcessCluster",
     "Links",
@@ -32,6 +36,7 @@ __all__ = [
     "LocalServer",
     "PortHolder",
     "ProgramFailed",
+    "ServiceTester",
     "SimulationFailed",
     "SimulationReport",
     "World",
@@ -48,6 +53,8 @@ _NAMES = {
     "paxos_rsm.lab.local.ports": ("PortHolder", "port_is_free"),
     "paxos_rsm.testing.simulation": ("CommandWorkload", "SimulationFailed", "SimulationReport", "simulate"),
     "paxos_rsm.lab.world.program": ("ProgramFailed", "World", "simulate_program"),
+    "paxos_rsm.testing.service_tester": ("ServiceTester",),
+    "paxos_rsm.util.determinism": ("DeterminismWarning",),
 }
 
 
