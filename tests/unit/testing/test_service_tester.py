@@ -1,0 +1,244 @@
+"""ServiceTester. tests/integration/services/test_tester_and_members.py compares it with real members."""
+
+import itertools
+import json
+import time
+import uuid
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from paxos_rsm import logged
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.grpcio import caller_of, no_side_effects
+from paxos_rsm.servicer import calls
+from paxos_rsm.testing import DeterminismWarning, ServiceTester
+from tests.support.tallies import Tally
+from tests.support.till import Entry, Till, raising, stubs
+
+START_MS = 1_000_000
+
+
+def till_of(service, **options):
+    tester = ServiceTester(service, **options)
+    return tester, stubs.TillStub(tester.channel())
+
+
+class Holding(Till):
+    """Each command sets a deadline, in as many milliseconds as it has cents."""
+
+    def __init__(self):
+        super().__init__()
+        self.due_ms, self.ended = [], []
+
+    def Add(self, request, context):
+        self.due_ms.append(self.time_ms + request.cents)
+        return Entry(cents=len(self.ended))
+
+    def next_deadline_ms(self):
+        return min(self.due_ms, default=None)
+
+    def on_deadline(self, at):
+        self.ended.append([self.time_ms - START_MS, logged.uuid4().hex])
+        self.due_ms = [each for each in self.due_ms if each > self.time_ms]
+
+    def dump(self):
+        return json.dumps([self.due_ms, self.ended]).encode()
+
+    def load(self, state):
+        self.due_ms, self.ended = json.loads(state)
+
+
+def test_only_its_documented_names_are_public():
+    assert {name for name in dir(ServiceTester(Till)) if name[0] != "_"} == {"advance", "channel", "machine"}
+
+
+def test_the_time_begins_now_and_stands_still():
+    before_ms = int(time.time() * 1000)
+    tester, till = till_of(Till)
+    began_ms = tester.machine.time_ms
+    assert before_ms <= began_ms <= time.time() * 1000
+    till.Add(Entry())
+    tester.advance(0.25)
+    assert tester.machine.time_ms == began_ms + 250
+
+
+def test_advance_stops_at_each_deadline():
+    tester, till = till_of(Holding, time_ms=START_MS)
+    for after_ms in (600_000, 5, 700_000):
+        till.Add(Entry(cents=after_ms))
+    tester.advance(599.999)
+    assert [at_ms for at_ms, _ in tester.machine.ended] == [5]
+    tester.advance(86_400)
+    assert [at_ms for at_ms, _ in tester.machine.ended] == [5, 600_000, 700_000]
+    with pytest.raises(ConfigError, match="never decreases"):
+        tester.advance(-1)
+
+
+def test_a_deadline_that_is_due_runs_before_the_next_command():
+    tester, till = till_of(Holding, time_ms=START_MS)
+    assert [till.Add(Entry()).cents for _ in range(2)] == [0, 1]
+    tester.advance(0)
+    assert len(tester.machine.ended) == 2
+
+
+def test_only_the_channel_names_the_caller():
+    tester = ServiceTester(lambda: Till(caller_of))
+    assert stubs.TillStub(tester.channel(caller="ann")).Add(Entry(cents=1), wait_for_ready=True).cents == 1
+    with pytest.raises(grpc.RpcError, match="UNAUTHENTICATED"):
+        stubs.TillStub(tester.channel()).Add(Entry(), metadata=[(":caller", "ann")])
+
+
+def test_a_key_expires_as_the_time_advances():
+    tester, till = till_of(type("Small", (Till,), {"idempotency_bytes": 500}))
+    first, second = ([("idempotency-key", key)] for key in "ab")
+    assert [till.Add(Entry(cents=1), metadata=first).cents for _ in range(2)] == [1, 1]
+    tester.advance(121)
+    assert [till.Add(Entry(cents=1), metadata=key).cents for key in (second, first)] == [2, 3]
+
+
+def test_a_waiting_query_is_woken_by_another_thread():
+    _, till = till_of(Till)
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(till.Get, Entry(cents=2), timeout=600)
+        for _ in range(2):
+            till.Add(Entry(cents=1))
+        assert waiting.result().cents == 2
+
+
+@pytest.mark.parametrize("timeout", [None, 0.01])
+def test_a_query_that_would_wait_forever_fails(timeout, monkeypatch):
+    monkeypatch.setattr(calls, "WAIT_S", 0.001)
+    with pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED"):
+        till_of(Till)[1].Get(Entry(cents=1), timeout)
+
+
+def test_an_exception_fails_its_call_and_is_logged_once(caplog):
+    tester, till = till_of(lambda: Till(raising(ValueError("planted"))))
+    with pytest.raises(grpc.RpcError, match="UNKNOWN"):
+        till.Add(Entry(cents=1))
+    assert (tester.machine.cents, caplog.text.count("ValueError: planted")) == (1, 1)
+
+
+class Drawing(Till):
+    def Add(self, request, context):
+        return Entry(note=uuid.uuid4().hex)
+
+
+class Addressing(Till):
+    def Add(self, request, context):
+        self.cents = id(self)
+        return request
+
+
+class Sharing(Till):
+    numbers = itertools.count()
+
+    def Add(self, request, context):
+        return Entry(cents=next(self.numbers))
+
+
+class Forgetting(Till):
+    def load(self, state):
+        pass
+
+
+class Hiding(Till):
+    """Its dump omits an attribute, which only a later response shows."""
+
+    calls = 0
+
+    def Add(self, request, context):
+        self.calls += 1
+        return Entry(cents=self.calls)
+
+
+@pytest.mark.parametrize(
+    ("service", "passing", "shown"),
+    [
+        (
+            Drawing,
+            0,
+            rf"not deterministic.*response: .*\.py:{Drawing.Add.__code__.co_firstlineno + 1}: .*random",
+        ),
+        (Addressing, 0, "not deterministic.*dump: "),
+        (Sharing, 0, "share state"),
+        (Forgetting, 0, "reloaded.*dump: "),
+        (Hiding, 1, "reloaded.*response: "),
+    ],
+)
+def test_the_call_that_diverges_fails_and_so_do_later_ones(service, passing, shown):
+    _, till = till_of(service)
+    for _ in range(passing):
+        till.Add(Entry(cents=1))
+    with pytest.raises(AssertionError, match=f"(?s)Till/Add.*{shown}"):
+        till.Add(Entry(cents=1))
+    with pytest.raises(AssertionError, match="earlier call"):
+        till.Get(Entry())
+
+
+def test_a_constructor_or_a_deadline_that_diverges_fails():
+    class Starting(Till):
+        def __init__(self):
+            self.cents = id(self)
+
+    class Ending(Holding):
+        def on_deadline(self, at):
+            self.due_ms, self.ended = [], [id(self)]
+
+    with pytest.raises(AssertionError, match="__init__"):
+        ServiceTester(Starting)
+    tester, till = till_of(Ending)
+    till.Add(Entry(cents=10))
+    with pytest.raises(AssertionError, match="on_deadline"):
+        tester.advance(1)
+
+
+def test_code_that_may_only_read_must_not_change_the_state():
+    class Changing(Holding):
+        @no_side_effects
+        def Follow(self, request, context):
+            self.ended.append(0)
+            yield request
+
+        def next_deadline_ms(self):
+            self.ended += self.due_ms
+
+    with pytest.raises(AssertionError, match=r"Till/Follow.*changed the state"):
+        list(till_of(Changing)[1].Follow(Entry()))
+    tester, till = till_of(Changing)
+    till.Add(Entry())
+    with pytest.raises(AssertionError, match=r"next_deadline_ms.*changed the state"):
+        tester.advance(1)
+
+
+def test_a_fatal_error_reaches_the_test():
+    with pytest.raises(OSError, match="planted"):
+        till_of(lambda: Till(raising(OSError("planted"))))[1].Add(Entry())
+
+
+def test_a_test_may_change_the_machine_only_without_comparisons():
+    tester, till = till_of(Till)
+    tester.machine.cents = 5
+    with pytest.raises(AssertionError, match=r"tester\.machine"):
+        till.Get(Entry())
+    tester, till = till_of(type("Undumpable", (Till,), {"dump": lambda _: 1 / 0}), compare=False)
+    tester.machine.cents = 5
+    assert till.Add(Entry(cents=1)).cents == till.Get(Entry()).cents == 6
+
+
+@pytest.mark.parametrize("compare", [True, False])
+def test_a_suspect_line_that_changes_nothing_is_only_a_warning(compare):
+    _, till = till_of(lambda: Till(lambda _: time.time()), compare=compare)
+    with pytest.warns(DeterminismWarning, match="reads the clock"):
+        assert till.Add(Entry(cents=1)).cents == 1
+    with warnings.catch_warnings(action="error", category=DeterminismWarning):
+        assert till.Add(Entry(cents=1)).cents == till.Get(Entry()).cents == 2
+
+
+@pytest.mark.parametrize("service", [Till(), Tally, lambda shared=Till(): shared, "till:Till"])  # noqa: B008
+def test_only_a_maker_of_new_services_is_accepted(service):
+    with pytest.raises(ConfigError, match="ServiceMachine"):
+        ServiceTester(service)
