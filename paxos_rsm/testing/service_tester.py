@@ -3,7 +3,8 @@
 import threading
 import time
 from collections.abc import Callable
-from os.path import commonprefix
+from itertools import takewhile
+from operator import eq
 from typing import Any, Generic, TypeVar
 
 from paxos_rsm.errors import ConfigError
@@ -167,7 +168,7 @@ class _TestMembers:
                 shown = [f"response: {short(each, command)}" for each in (results[0], result)]
             elif other.digest() != self._digest:
                 dumps = [b"".join(each.snapshot()) for each in (first, other)]
-                at = len(commonprefix(dumps))  # noqa: RUF071 (not paths)
+                at = sum(takewhile(bool, map(eq, *dumps)))  # the length of their common beginning
                 shown = [f"dump: {each[max(0, at - SHOWN_BYTES) : at + SHOWN_BYTES]!r}" for each in dumps]
             else:
                 continue
