@@ -5,6 +5,7 @@ Timeouts use the monotonic clocks, so only a separate process moves those (``all
 """
 
 import contextlib
+import copyreg
 import datetime
 import time
 from collections.abc import Callable, Iterator
@@ -35,11 +36,20 @@ def another_day(offset_s: int = OFFSET_S, *, all_clocks: bool = False) -> Iterat
         originals += [(datetime, "datetime", datetime.datetime), (datetime, "date", datetime.date)]
         originals += keep_real_datetime_in_msgspec()
         datetime.datetime, datetime.date = datetime_classes(lambda: real_time() + offset_s)  # type: ignore[misc]
+        for moved in (datetime.datetime, datetime.date):  # pickle finds only the stand-in under the name
+            original = moved.__mro__[1]
+            moved.__module__, moved.__qualname__ = original.__module__, original.__qualname__
+            copyreg.pickle(original, _reduced)
     try:
         yield
     finally:
         for module, name, real in originals:
             setattr(module, name, real)
+
+
+def _reduced(value: Any) -> tuple[Any, ...]:
+    """Pickles a date as its class does, but with the class that now has that name."""
+    return getattr(datetime, type(value).__name__), value.__reduce_ex__(4)[1]
 
 
 def _moved(clock: Callable[[], Any], offset: int) -> Callable[[], Any]:
@@ -52,7 +62,13 @@ def _broken_down(real: Callable[[float], Any], clock: Callable[[], float], offse
 
 
 class _AsReal(type):
-    """Makes ``isinstance`` accept instances of the real class."""
+    """Makes ``isinstance`` accept instances of the real class. Tables by class, as in PyYAML, also find that one."""
+
+    def __eq__(cls, other: object) -> bool:
+        return other is cls or other is cls.__mro__[1]
+
+    def __hash__(cls) -> int:
+        return hash(cls.__mro__[1])
 
     def __instancecheck__(cls, instance: object) -> bool:
         return isinstance(instance, cls.__mro__[1])

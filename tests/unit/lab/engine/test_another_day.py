@@ -60,3 +60,18 @@ def test_all_clocks_moves_datetime_and_the_monotonic_clock_too():
     """The assertions are in the script ``WHOLE``, which runs in a separate process."""
     done = subprocess.run([sys.executable, "-c", WHOLE], capture_output=True, text=True, check=False)
     assert done.stdout == "well\n", done.stderr
+
+
+def test_dates_are_pickled_and_looked_up_as_on_any_day():
+    values = "[datetime.datetime(2027, 1, 2, 3, tzinfo=datetime.UTC, fold=1), datetime.date(2027, 1, 2)]"
+    program = f"""
+import datetime, pickle
+from paxos_rsm.lab.engine.another_day import another_day
+today = pickle.dumps({values})
+with another_day(all_clocks=True):
+    values = {values}
+    assert pickle.dumps(values) == today and pickle.loads(today) == values
+    assert [{{datetime.datetime: 1, datetime.date: 2}}[type(each)] for each in values] == [1, 2]
+assert pickle.dumps(values) == today
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
