@@ -107,3 +107,10 @@ def test_the_missing_extra_is_named(here, monkeypatch):
     )
     with pytest.raises(ConfigError, match=r"needs 'msgspec'.*pip install 'paxos-rsm\[objects\]'"):
         load_store({"hall": "my_hall:Hall"})
+
+
+def test_an_attribute_that_hides_a_required_method_is_named():
+    machine = Counter()
+    machine.digest = []
+    with pytest.raises(ConfigError, match="attribute digest hides"):
+        check_machine(machine, "the machine")
