@@ -49,7 +49,8 @@ def uuid4() -> _uuid.UUID:
     """Replaces ``uuid.uuid4``. Each call returns a new UUID, and the same one on every member.
 
     Members agree on it only in commands and ``on_deadline``. Elsewhere, as in a query or in ``load``, it is random. It
-    can be guessed, so never use it as a secret. For random numbers, use ``random.Random(logged.uuid4().int)``.
+    is unique only within one cluster. It can be guessed, so never use it as a secret. For random numbers, use
+    ``random.Random(logged.uuid4().int)``.
     """
     _, uuids = _running()
     return _uuid.uuid4() if uuids is None else next(uuids)
@@ -58,7 +59,7 @@ def uuid4() -> _uuid.UUID:
 def _running() -> tuple[HasTime | None, Iterator[_uuid.UUID] | None]:
     if (code := RUNNING.code) is OtherCode.RAW:
         raise RuntimeError(
-            "paxos_rsm.logged needs a ServiceMachine. In a raw state machine, use time_ms of "
-            "SimpleVersionedMachine, and make IDs from `at`"
+            "a raw state machine must use `at` and the time_ms of SimpleVersionedMachine. Only a ServiceMachine can "
+            "call paxos_rsm.logged"
         )
     return code or (None, None)

@@ -15,6 +15,7 @@ from paxos_rsm.servicer.machine import ServiceMachine
 from paxos_rsm.testing.breach import short
 from paxos_rsm.testing.servicers import without_tracebacks
 from paxos_rsm.util.determinism import CommandWatcher, warn
+from paxos_rsm.util.running import run_as
 from paxos_rsm.wire.codes import StatusCode, StatusError
 
 __tracebackhide__ = True  # pytest: show the line of the test, because the error is in the service
@@ -22,11 +23,17 @@ __tracebackhide__ = True  # pytest: show the line of the test, because the error
 S = TypeVar("S", bound=ServiceMachine)
 T = TypeVar("T")
 
-DIFFERS = "two instances differ: the code is not deterministic, or instances share state"
-RELOADED = "a reloaded instance differs: dump and load lose something, or equal states give different dumps"
-TOUCHED = (
-    "the test has changed tester.machine. Prepare the state with calls, or in the function that creates it"
+DIFFERS = "two instances differ: the code is not deterministic, or instances share state, such as a mock"
+RELOADED = (
+    "a reloaded instance differs: dump and load lose something, instances share a class attribute, or equal states "
+    "give different dumps, as with pickle"
 )
+TOUCHED = (
+    "the dump of tester.machine has changed between two calls. The cause is a thread, a clock in dump (as in gzip), "
+    "or the test. A test must prepare the state with calls, or in the function that creates the service"
+)
+REPEATS = 12
+"""A query may be random. So instances differ only if each keeps its answer this many times."""
 SHOWN_BYTES = 40
 """Bytes to show on each side of the first difference between two dumps."""
 
@@ -42,9 +49,9 @@ class ServiceTester(Generic[S]):
         tester.advance(600)
         assert not tester.machine.holds
 
-    Three instances run each command. The third is then replaced by one that has loaded its dump, and answers the
-    queries. If the instances differ, that call raises AssertionError, and so do all later ones. A command that reads a
-    clock, for example, also causes a :class:`DeterminismWarning` that names the line.
+    Three instances run each command. The third is then replaced by one that has loaded its dump. It and the second
+    answer each query. If the instances differ, that call raises AssertionError, and so do all later ones. A command
+    that reads a clock, for example, also causes a :class:`DeterminismWarning` that names the line.
 
     :param service: the class, or a function that creates a new instance.
     :param time_ms: the first time, in milliseconds since 1970. The default is now. Only :meth:`advance` moves it.
@@ -79,14 +86,18 @@ class _TestMembers:
 
     def __init__(self, service: Callable[[], object], count: int, time_ms: int) -> None:
         self._make: Any = service
-        self.instances: list[Any] = [self._make() for _ in range(count)] if callable(self._make) else []
+        self._unreported: list[str] = []
+        self._watcher = CommandWatcher(self._unreported.append)
+        self.instances: list[Any] = [
+            self._watcher.create(self._make) for _ in range(count * callable(self._make))
+        ]
         if len({id(each) for each in self.instances if isinstance(each, ServiceMachine)}) < count:
-            raise ConfigError(f"{service!r} must be a ServiceMachine class, or create a new instance of one")
+            raise ConfigError(
+                f"give a ServiceMachine class, or a function that returns a new instance, not {service!r}"
+            )
         first, self._compares = self.instances[0], count > 1
         self._changed = threading.Condition()
         """Held during each call, and notified after each slot."""
-        self._unreported: list[str] = []
-        self._watcher = CommandWatcher(self._unreported.append)
         self._at = Position(0, 0)
         self._digest = first.digest() if self._compares else b""
         self._failure: BaseException | None = None
@@ -120,11 +131,15 @@ class _TestMembers:
 
     def _read(self, what: str, read: Callable[[ServiceMachine], T]) -> T:
         self._require_equal()
-        result = read(self.instances[-1])
-        if self._compares and self.instances[-1].digest() != self._digest:
+        asked = self.instances[-2:]  # a real member may or may not have been reloaded
+        results = [read(each) for each in asked]
+        if self._compares and asked[-1].digest() != self._digest:
             self._failure = AssertionError(f"{what} has changed the state, which only commands may do")
+        elif results[0] != results[-1] and all([*map(read, asked)] == results for _ in range(REPEATS)):
+            self._failure = AssertionError(f"in {what}, {RELOADED}")
+        if self._failure is not None:
             raise self._failure
-        return result
+        return results[0]
 
     def _execute(self, what: str, notice: list[Timeout], command: bytes = b"") -> bytes:
         """Gives all instances a slot with a notice, and perhaps a command. Then compares them."""
@@ -156,7 +171,7 @@ class _TestMembers:
         if self._failure is not None:
             raise AssertionError("an earlier call has failed, so use a new tester") from self._failure
         if self._compares and self.instances[0].digest() != self._digest:
-            raise AssertionError(TOUCHED)
+            raise AssertionError("\n".join([TOUCHED, *self._watcher.findings.values()]))
 
     def _reload_and_compare(self, what: str, results: list[bytes], command: bytes) -> None:
         first, second, third = self.instances
@@ -167,7 +182,7 @@ class _TestMembers:
             if result != results[0]:
                 shown = [f"response: {short(each, command)}" for each in (results[0], result)]
             elif other.digest() != self._digest:
-                dumps = [b"".join(each.snapshot()) for each in (first, other)]
+                dumps = [run_as((each, None), each.dump) for each in (first, other)]
                 at = sum(takewhile(bool, map(eq, *dumps)))  # the length of their common beginning
                 shown = [f"dump: {each[max(0, at - SHOWN_BYTES) : at + SHOWN_BYTES]!r}" for each in dumps]
             else:

@@ -30,7 +30,7 @@ def suspect_lines(make: Callable[[], StateMachine], logs: Iterable[Sequence[Logg
     watcher = CommandWatcher()
     for commands in filter(None, logs):
         with suppress(Exception):  # other checks report what fails here
-            machine = _SuspectedMachine(with_notice(make()), watcher)
+            machine = _SuspectedMachine(with_notice(watcher.create(make)), watcher)
             for at, data in commands:
                 machine.apply(data, at)
             expire_all([DrivenMachine(machine)], commands[-1].at)

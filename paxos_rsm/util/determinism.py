@@ -9,7 +9,7 @@ import random
 import sys
 import sysconfig
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from datetime import date
 from pathlib import Path
@@ -24,9 +24,14 @@ ACCEPTED = "# paxos-rsm: ok"
 EVENTS_MAX, RUN_EVENTS_MAX = 5_000_000, 200_000
 """Maximum calls and returns to watch in all, and in one run. Watching is slow, and must not cause an election."""
 
-CLOCK = "reads the clock. Use self.time_ms, or in a service logged.now() or logged.time() from paxos_rsm"
-RANDOM = "draws random values. In a service, use logged.uuid4() from paxos_rsm, or Random(logged.uuid4().int)"
-THREAD = "starts a thread or a task, which runs outside the log. Use next_deadline_ms and on_deadline"
+CLOCK = (
+    "reads the clock. In a service, use paxos_rsm.logged. In a raw state machine, derive from SimpleVersionedMachine, "
+    "use its time_ms, and store that in the dump"
+)
+RANDOM = (
+    "draws random values. Derive them from logged.uuid4() in a service, and from `at` in a raw state machine"
+)
+THREAD = "starts a thread or a task, which runs outside the log. Do timed work in on_deadline, and the rest at once"
 NETWORK = "uses the network or another program, on every member and at each replay. Let a client do that"
 BY_PRIORITY = (CLOCK, RANDOM, THREAD, NETWORK)
 """A line is blamed for the last of its causes. An HTTP request, for example, also reads the clock."""
@@ -80,7 +85,11 @@ class CommandWatcher:
         """What each place of the current run has done."""
         self._events = self._events_max = 0
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    def create(self, make: Callable[[], T]) -> T:
+        """Runs a constructor. Only threads are suspect there, because they can change the state at any later time."""
+        return self.run(make, causes=(THREAD,))
+
+    def run(self, function: Callable[..., T], *arguments: Any, causes: Container[str] = BY_PRIORITY) -> T:
         if self._events >= EVENTS_MAX or sys.getprofile() is not None:  # cProfile could not be put back
             return function(*arguments)
         self._events_max = self._events + RUN_EVENTS_MAX
@@ -90,7 +99,7 @@ class CommandWatcher:
         finally:
             if sys.getprofile() is check:
                 sys.setprofile(None)
-            self._report_new()
+            self._report_new(causes)
 
     def _check(self, frame: FrameType, event: str, function: Any) -> None:
         self._events += 1
@@ -99,11 +108,13 @@ class CommandWatcher:
         elif event == "c_call" and (cause := _cause_of(frame, function)) and (place := _place_of(frame)):
             self._causes[place] = max(cause, self._causes.get(place, cause), key=BY_PRIORITY.index)
 
-    def _report_new(self) -> None:
-        causes, self._causes = self._causes, {}
-        for place, cause in causes.items():
-            if place not in self.findings:
-                self.findings[place] = f"{place}: a command {cause}. If this is harmless, add `{ACCEPTED}`"
+    def _report_new(self, causes: Container[str]) -> None:
+        found, self._causes = self._causes, {}
+        for place, cause in found.items():
+            if place not in self.findings and cause in causes:
+                self.findings[place] = (
+                    f"{place}: replicated code {cause}. If this is harmless, add `{ACCEPTED}`"
+                )
                 self._report(self.findings[place])
 
 

@@ -17,7 +17,9 @@ def states_differ(ask: Callable[[], Mapping[str, StatusResponse]]) -> bool:
     """Whether two members have different digests at one slot. Gives those that lag a moment to catch up."""
     ends_at = time.monotonic() + LIMIT_S
     while True:
-        states = {(each.applied_slot, each.digest) for each in ask().values()}
+        states = {
+            (each.applied_slot, each.digest) for each in ask().values() if each.machine_class
+        }  # no objects
         slots = {slot for slot, _ in states}
         if len(states) > len(slots) or len(slots) <= 1 or time.monotonic() > ends_at:
             return len(states) > len(slots)

@@ -61,7 +61,7 @@ LINES = [("10", "reads"), ("17", "draws")]
 
 
 def lines_in(output):
-    return sorted(set(re.findall(r"stamps\.py:(\d+): a command (\w+)", output)))
+    return sorted(set(re.findall(r"stamps\.py:(\d+): replicated code (\w+)", output)))
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import threading
 import time
 import uuid
 import warnings
@@ -242,3 +243,58 @@ def test_a_suspect_line_that_changes_nothing_is_only_a_warning(compare):
 def test_only_a_maker_of_new_services_is_accepted(service):
     with pytest.raises(ConfigError, match="ServiceMachine"):
         ServiceTester(service)
+
+
+class Indexed(Till):
+    """Only ``load`` updates the copy that queries read."""
+
+    shown = 0
+
+    def Get(self, request, context):
+        return Entry(cents=self.shown)
+
+    def load(self, state):
+        self.shown = self.cents = int(state)
+
+
+def test_a_query_that_depends_on_a_reload_fails():
+    _, till = till_of(Indexed)
+    till.Add(Entry(cents=1))
+    with pytest.raises(AssertionError, match="reloaded"):
+        till.Get(Entry())
+
+
+def test_a_query_may_be_random():
+    answers = itertools.cycle([0, 1, 1, 0, 0])
+
+    class Tossing(Till):
+        def Get(self, request, context):
+            return Entry(cents=next(answers))
+
+    _, till = till_of(Tossing)
+    assert {till.Get(Entry()).cents for _ in range(20)} == {0, 1}
+
+
+class Sweeping(Till):
+    def __init__(self):
+        super().__init__()
+        self.began = time.time()
+        threading.Thread(target=int).start()
+
+
+def test_a_constructor_may_read_the_clock_but_not_start_a_thread():
+    with pytest.warns(DeterminismWarning, match="thread") as caught:
+        ServiceTester(Sweeping)
+    assert len(caught) == 1
+
+
+def test_an_excerpt_shows_only_the_users_dump():
+    class Numbered(Till):
+        numbers = itertools.count()
+
+        def Add(self, request, context):
+            self.cents = next(self.numbers)
+            return Entry()
+
+    with pytest.raises(AssertionError, match="dump: b'0'\n  dump: b'1'"):
+        till_of(Numbered)[1].Add(Entry())

@@ -1,6 +1,7 @@
 """``simulate`` names the lines that may not be deterministic, and looks past the exceptions of a service."""
 
 import itertools
+import threading
 import time
 import warnings
 
@@ -133,5 +134,16 @@ def test_a_raw_machine_that_uses_logged_is_told_so():
         def apply(self, command, at):
             return logged.uuid4().bytes
 
-    with pytest.raises(SimulationFailed, match="needs a ServiceMachine"):
+    with pytest.raises(SimulationFailed, match="ServiceMachine"):
         simulate(Stamping, number, **SHORT)
+
+
+class Sweeping(Till):
+    def __init__(self):
+        threading.Thread(target=int).start()
+        super().__init__()
+
+
+def test_a_thread_of_the_constructor_is_named():
+    with pytest.warns(DeterminismWarning, match=line_of(Sweeping.__init__) + ".*thread"):
+        simulate(Sweeping, **SHORT)
