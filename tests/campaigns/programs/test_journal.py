@@ -1,0 +1,64 @@
+"""The program ``journal`` reaches what it is meant to check, and its model notices each broken rule."""
+
+import pytest
+
+from paxos_rsm.lab.engine.runner import results
+from tests.campaigns.programs.journal_service import FIRST, GATED, INCOMPATIBLE, JournalModel, Line
+from tests.campaigns.worlds import planned
+
+SITUATIONS = {
+    *(f"a deadline under version {version}" for version in (FIRST, GATED, INCOMPATIBLE)),
+    *(f"a retry across the upgrade to version {version}" for version in (GATED, INCOMPATIBLE)),
+    *("a list of several pages", "a list during the pause", "a watch through both upgrades"),
+    *("the pause", "a full stop that must succeed", "a refusal", "going back"),
+    *("a deadline at a leader without a quorum", "old code that follows a paused leader"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(0)  # the simulator ends a program that hangs
+def test_a_few_seeds_reach_every_situation():
+    missing = set(SITUATIONS)
+    for run, result in results(*planned(["journal"], range(1, 61), work_s=12, traced=True), jobs=1):
+        assert result.failure is None, f"paxos-rsm sim {run.options}\n{result.failure}"
+        missing -= {line.partition(" reached ")[2].strip() for line in result.trace}
+        if not missing:
+            break
+    assert not missing
+
+
+def executes(cluster_version=GATED, **fields):
+    line = Line(**{"index": 1, "text": "b", "version": GATED, "time_ms": 20} | fields)
+    return lambda model: model.executed(line, cluster_version)
+
+
+@pytest.mark.parametrize(
+    ("event", "rule"),
+    [
+        (executes(), None),
+        (executes(text="a", is_reminder=True, time_ms=60), None),
+        (executes(FIRST), "new code executes no old entry"),
+        (executes(index=0), "all members execute the same"),
+        (executes(index=2), "a member skips no line"),
+        (executes(INCOMPATIBLE, version=INCOMPATIBLE), "a version needs all members"),
+        (executes(version=FIRST), "the version never goes back"),
+        (executes(time_ms=9), "the time never goes back"),
+        (executes(text="a", is_reminder=True, time_ms=5000), "the time is never early"),
+        (executes(is_reminder=True), "a deadline fires once"),
+        (executes(text="a", is_reminder=True, time_ms=59), "a deadline never fires early"),
+        (executes(time_ms=60), "a deadline fires before the next command"),
+        (executes(text="a"), "a command executes once"),
+        (lambda model: model.answered("a", Line(index=1)), "a call gets the result of its only execution"),
+        (lambda model: model.streamed(1, model.lines[0]), "a stream misses and repeats nothing"),
+        (lambda model: model.listed(0, acknowledged_before=1), "a list has all earlier writes"),
+    ],
+)
+def test_the_model_names_the_broken_rule(event, rule):
+    errors = []
+    model = JournalModel(errors.append)
+    model.started, model.read_clocks_ms = {"n1": GATED, "n2": INCOMPATIBLE}, lambda: 1000
+    model.send("a", remind_ms=50)
+    model.send("b")
+    executes(index=0, text="a", time_ms=10)(model)
+    event(model)
+    assert [str(each).partition(":")[0] for each in errors] == ([rule] if rule else [])
