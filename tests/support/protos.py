@@ -13,7 +13,6 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_tools import protoc
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.servicer.schema import schema_of
 
 _numbers = count()
 
@@ -45,6 +44,8 @@ def release(proto, code, **attributes):
 
     Each proto has a separate pool, so that one process can run several versions.
     """
+    from paxos_rsm.servicer.schema import schema_of  # servers of 0.9.0 import this module, and lack that one
+
     pool, module = _in_new_pool(proto)
     cls = type("Echo", (code, ServiceMachine, module.EchoServicer), attributes)
     with patch("google.protobuf.descriptor_pool.Default", lambda: pool):
