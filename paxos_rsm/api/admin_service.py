@@ -11,15 +11,14 @@ from dataclasses import field
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
+from paxos_rsm.api.differences import Differences
 from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.identity import Identities
-from paxos_rsm.api.source_hash import source_hash
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.replica.api import ReplicaHandle, ReplicaStatus
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.machines.failures import calling
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
 from paxos_rsm.util.logging import LogLevel
@@ -49,11 +48,10 @@ class AdminService:
     """Returns the names of this server's critical alerts. The overview sets it."""
     method_paths: Iterable[str] = ()
     """The methods of a gRPC service."""
-    _source_hash: str = ""
-    """Taken at the start, because an installation may replace the files."""
+    differences: Differences = field(init=False)
 
     def __post_init__(self) -> None:
-        self._source_hash = source_hash(type(self._hosting.machine))
+        self.differences = Differences(self._replica, self._hosting)
         self._replica.watch_install(self._forget_digest)
 
     def _forget_digest(self, _begins: bool) -> None:
@@ -104,9 +102,7 @@ class AdminService:
             self._replica.require_state()
             # The digest takes time in proportion to the state, so it is kept until something is applied.
             if self._digest is None or self._digest[0] != answer.applied_slot:
-                machine = self._hosting.machine
-                with calling(machine, "digest", answer.applied_slot):
-                    self._digest = answer.applied_slot, bytes(memoryview(machine.digest()))
+                self._digest = answer.applied_slot, self._replica.digest()
             answer.digest = self._digest[1]
         return answer
 
@@ -137,8 +133,10 @@ class AdminService:
             sessions=status.sessions,
             snapshot_slot=status.snapshot_slot,
             learner=is_learner(status, identity.member_id),
+            upgrade_is_unsaved=status.upgrade_is_unsaved,
         )
-        self._hosting.add_status(answer, self._replica.state, self._source_hash)
+        self.differences.add_status(answer)
+        self._hosting.add_status(answer, self._replica.state)
         if (configuration := status.configuration) is not None:
             voters, quorum = configuration.nodes, configuration.quorum
             answer.voters, answer.connected_voters = len(voters), len(voters & status.reachable)

@@ -6,6 +6,7 @@ the class. To give a kind a new ability, add a method here instead of asking for
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
+from functools import cached_property
 from typing import Protocol
 
 from paxos_rsm._proto.admin_pb2 import ObjectOverview, StatusResponse
@@ -13,6 +14,7 @@ from paxos_rsm.api.embedded_client import EmbeddedClient
 from paxos_rsm.api.figures import MachineFigures
 from paxos_rsm.api.methods import Methods
 from paxos_rsm.api.queries import Queries
+from paxos_rsm.api.source_hash import source_hash
 from paxos_rsm.core.replica.api import ReplicaHandle, StateView
 from paxos_rsm.machines.base import Caller, SimpleMachine, StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
@@ -57,6 +59,11 @@ class Hosting:
     def code_version(self) -> int:
         return version_in(self.interfaces.versions)
 
+    @cached_property
+    def source_hash(self) -> str:
+        """The start reads this, because an installation may replace the files later."""
+        return source_hash(type(self.machine))
+
     @property
     def users_machines(self) -> Sequence[StateMachine]:
         """The machines that run code of users. The server records that code."""
@@ -90,9 +97,9 @@ class Hosting:
 
     # ---- status and monitoring -----------------------------------------------------------------------------
 
-    def add_status(self, status: StatusResponse, state: StateView, source_hash: str) -> None:
+    def add_status(self, status: StatusResponse, state: StateView) -> None:
         """Sets the fields that describe the machine."""
-        status.machine_class, status.source_hash = self.name, source_hash
+        status.machine_class, status.source_hash = self.name, self.source_hash
         status.code_version, status.cluster_version = state.code_version, state.cluster_version
         status.awaits_own_version = self.interfaces.is_paused
 
@@ -132,7 +139,7 @@ class StoreHosting(Hosting):
     def users_machines(self) -> Sequence[StateMachine]:
         return []
 
-    def add_status(self, status: StatusResponse, state: StateView, source_hash: str) -> None:
+    def add_status(self, status: StatusResponse, state: StateView) -> None:
         status.revision = self.store.revision
 
 

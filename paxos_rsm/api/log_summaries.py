@@ -21,7 +21,7 @@ from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 STEP_COMMANDS = 200
 """Commands that are summarized without a pause for other tasks."""
-ROUTINE_OPS = frozenset({"padding", "keep_alive", "lease_keep_alive", "lease_checkpoint", "notice"})
+ROUTINE_OPS = frozenset({"padding", "mark", "keep_alive", "lease_keep_alive", "lease_checkpoint", "notice"})
 """Operations that are shown only on request."""
 
 OPS = {"range": "get", "delete_range": "del", "auth_token": "login"}
@@ -139,7 +139,7 @@ def _control(frame: Frame, new_session: int) -> tuple[str, int]:
         return "keep_alive", frame.session
     if frame.checkpoint:
         return "lease_checkpoint", 0
-    return "effect_part" if frame.effects else "padding", 0
+    return "effect_part" if frame.effects else "mark" if frame.first_seq else "padding", 0
 
 
 def member_changes(

@@ -48,5 +48,6 @@ class StateMachine(Protocol):
     def digest(self) -> bytes:
         """Returns a short hash of the state. Equal states have equal digests.
 
-        ``simulate`` and ``paxos-rsm status --digest`` compare it. Servers do not compare it on their own.
+        ``simulate`` and ``paxos-rsm status --digest`` compare it. So do the servers after a change, if it is quick.
+        They only report a difference.
         """

@@ -373,4 +373,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
 
     def digest(self) -> bytes:
         """Returns a 16-byte hash of :meth:`dump`, the time, the terms and the results of keyed calls."""
-        return blake2b(b"".join(self.snapshot()), digest_size=16).digest()
+        digest = blake2b(digest_size=16)
+        for piece in self.snapshot():  # joining them would copy the dump
+            digest.update(piece)
+        return digest.digest()

@@ -42,10 +42,11 @@ def _position(text: str) -> Position:
 def replay(
     directory: Path, machine: str, until: int | None, skip: Sequence[Position], save: Path | None, pdb: bool
 ) -> None:
-    """Run the log in DIR through a raw state machine. Needs no server, and changes nothing in DIR.
+    """Run the log in DIR through a service or a raw state machine. Needs no server, and changes nothing in DIR.
 
     DIR is the data directory of a stopped server, or a copy. The output has each command (>) and then its result (<),
-    after its position SLOT.INDEX. An exception prints its traceback, and nothing is saved.
+    after its position SLOT.INDEX. The digest of the final state goes to stderr. An exception prints its traceback, and
+    nothing is saved.
 
     The replay starts at the oldest usable state, or with --save at the newest that --until and --skip allow. It also
     runs the slots that this member has accepted but does not know to be decided, up to the first missing one.
@@ -81,6 +82,10 @@ def replay(
             raise BadInput(
                 f"no command ran at {missed.slot}.{missed.index}; give --skip a position of the output"
             )
+        try:
+            click.echo(f"Digest after slot {until}: {replayed.machine_digest().hex() or 'empty'}", err=True)
+        except MachineFailed as error:  # the commands have run, and --save needs no digest
+            warn(f"there is no digest: {error}")
         if skip:
             warn("later commands may now act differently. Compare the output with and without --skip")
         if save:

@@ -90,7 +90,8 @@ def draw(
     # A lock for which others wait must be seen, however many problems there are.
     queue_lines = 4 if any(queue.waiting for queue in overview.queues) else 0
     problem_lines = free_lines - len(load) - bool(load) - queue_lines
-    problems = _problems(console, overview.problems, trouble, problem_lines)
+    alerts = [*overview.problems, *(each for each in overview.notes if each.alert)]
+    problems = _problems(console, alerts, trouble, problem_lines)
     free_lines -= len(problems)
     rows: list[RenderableType] = [_head(overview, keys), *problems, Text(), _members(console, overview)]
     slow = _slow_requests(overview.servers, slowest_first, keys and "s: sort")

@@ -88,6 +88,8 @@ class DataDirectory:
     """Called by :meth:`check` with the files that it finds lost."""
     on_repaired: Callable[[], None] = lambda: None
     """Called when these are durable again, except for the state: the initial one and the snapshots may be lost, too."""
+    initial_bytes: int = 0
+    """Size of the backup that :meth:`initial` has read."""
     _has_reported_initial: bool = False
     _identity_lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
 
@@ -166,7 +168,9 @@ class DataDirectory:
         """Reads the initial state, if the log still needs one. Raises SnapshotDamaged and StorageError."""
         if not self.identity.restored_from or self.recovered.compacted_through:
             return None
-        return read_initial(self.files, self.path, self.identity.restored_from)
+        initial = read_initial(self.files, self.path, self.identity.restored_from)
+        self.initial_bytes = initial.backup.size
+        return initial
 
     def change_identity(self, **changes: Any) -> None:
         """Changes fields of the identity durably. Any thread may call this. Raises OSError."""

@@ -213,8 +213,7 @@ def describe_difference(difference: Difference, names: Mapping[NodeId, str]) -> 
         case StateVerdict.UNDECIDED:
             return (
                 f"the states of this server and {others} differ, and no majority shows which is right: {where}. "
-                "Compare them (`paxos-rsm endpoint hashkv`, `paxos-rsm status --digest`), remove the member with the "
-                "wrong state, and add it again with an empty data directory"
+                "Run `paxos-rsm doctor`, and see docs/operate/runbook.md#states-differ"
             )
         case StateVerdict.EQUAL:
             return "all compared servers have equal states again"

@@ -67,6 +67,11 @@ class Flaws:
         """Whether snapshots have spread a flaw so far that the majority may be wrong."""
         return any(2 * len(had.intersection(voters)) >= len(voters) for had in self._had.values())
 
+    def check_finding(self, me: NodeId, *, by_results: bool) -> None:
+        """Checks a server that reports different whole states. Flaws show only in the running digests."""
+        if not (by_results and self.ever):
+            raise Broken("7", f"{me:x} reports that whole states differ, but they are equal")
+
     def check_verdict(self, me: NodeId, difference: Difference, voters: Collection[NodeId]) -> None:
         """Checks the verdict of a server that has compared its state with others. Raises Broken if it is wrong."""
         if difference.verdict is StateVerdict.EQUAL or self.have_spread(voters):

@@ -190,6 +190,11 @@ class CheckedLoop(ReplicaLoop):
             if slot % self._host.scenario.compared_slots == 0 and (running := replica.machine.digests()):
                 self._oracle.running_digest(self._node, *running[-1])
 
+    def _tick(self) -> None:
+        super()._tick()
+        if (states := self.replica.states) is not None and states.differing:
+            self._oracle.flaws.check_finding(self._node, by_results=states.results_differ)
+
     def _report_difference(self, difference: Difference) -> None:
         self._host.count(f"states found {difference.verdict.value}")
         configuration = self.replica.node.configuration

@@ -86,6 +86,7 @@ class Simulation:
             # Not for the machine of a user, which would get fewer commands in the same number of events.
             scenario = scenario.with_latencies(env.rng_for("distances"))
             scenario = scenario.with_long_leases(env.rng_for("long leases"))
+            scenario = replace(scenario, mark_ticks=env.rng_for("marks").choice((0, 50)))
             objects_random = env.rng_for("objects")
             if changes.get("objects", objects_random.random() < OBJECTS_SHARE and not changes.get("users")):
                 scenario = scenario.with_objects(objects_random, changes)

@@ -49,7 +49,7 @@ class ObjectHosting(_HostingWithObjects):
     machine: ObjectMachine
     _call = re.compile(rb"([^\0]+)\0")
 
-    def add_status(self, status: StatusResponse, state: StateView, source_hash: str) -> None:
+    def add_status(self, status: StatusResponse, state: StateView) -> None:
         """Adds nothing, because the form of an object stands for its version."""
 
     def objects(self, caller: Caller | None) -> list[ObjectOverview]:

@@ -254,6 +254,9 @@ MESSAGES = {
     m.FetchSnapshot: lambda rng: m.FetchSnapshot(watermark(rng), watermark(rng)),
     m.SnapshotChunk: snapshot_chunk,
     m.StateDigest: state_digest,
+    m.MarkDigest: lambda rng: m.MarkDigest(
+        text(rng), watermark(rng), blob(rng), rng.random() < 0.5, rng.random() < 0.5
+    ),
     m.TimerRequest: lambda rng: m.TimerRequest(
         rng.getrandbits(64), timers(rng), rng.random() < 0.5, hops(rng)
     ),

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.manual
 
 PAGE = "docs/build/changing-code.md"
 ALL_BLOCKS = all_blocks((ROOT / PAGE).read_text("utf-8"))
+REPLAYS, PAUSE_WARNING = (each.text for each in ALL_BLOCKS if each.language == "text")
 
 
 class Operator(Reader):
@@ -66,6 +67,10 @@ class Operator(Reader):
         members = json.loads(self.type("paxos-rsm status --digest -w json 2>/dev/null"))
         return len({(each["applied_slot"], each["digest"]) for each in members}) == 1
 
+    def changed_lines(self, commands):
+        """Types commands that end with ``diff``. Returns the lines that differ."""
+        return [line for line in self.run(*commands)[1].splitlines() if line.startswith(("<", ">"))]
+
     def upgrade(self, *names):
         for name in names:
             self.stop_members(name)
@@ -83,7 +88,20 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         bank.console(bank.first_calls.text)
 
         *fix, refused = blocks(PAGE, begin="## Fix a command", end="## Remove a field")
+        eventually(bank.has_equal_states, "equal states")
+        with_old_code, with_new_code = (
+            typed(each.strip()) for each in REPLAYS.split("# install the new code")
+        )
+        bank.type(*with_old_code)
+        assert "Digest" in (tmp_path / "old.txt").read_text().splitlines()[-1]
         bank.edit(*fix)
+        assert [("Warning" in line) for line in bank.changed_lines(with_new_code)] == [True]
+        gated = (tmp_path / "bank.py").read_text()
+        (tmp_path / "bank.py").write_text(gated.replace("self.cluster_version >= 2 and ", ""))
+        changed = bank.changed_lines(with_new_code)
+        assert (any("the name is empty" in line for line in changed), "Digest" in changed[-1]) == (True, True)
+        (tmp_path / "bank.py").write_text(gated)
+
         bank.upgrade("n1", "n2")
         assert '"cents": "10"' in bank.type(*typed(refused.text))
         bank.upgrade("n3")
@@ -103,7 +121,7 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         earlier = {name: (tmp_path / name).read_text() for name in FILES}
         bank.edit(*changes)
         bank.start_members("n1", "n2")
-        [warning] = [each.text.strip() for each in ALL_BLOCKS if each.language == "text"]
+        warning = PAUSE_WARNING.strip()
         bank.wait_for_text(warning)
         assert warning in " ".join(bank.run("paxos-rsm doctor")[1].split())
         assert '"cents": "50"' in bank.type("paxos-rsm call Bank GetAccount name=bob")

@@ -17,10 +17,10 @@ export const hasStore = ({ servers = [] }) => servers.some(({ status }) => statu
 
 /** Shows an answer of the server. */
 export function showOverview(overview) {
-  const { servers = [], problems = [], queues = [], more_queues = 0, objects = [], methods = [] } = overview;
+  const { servers = [], problems = [], notes = [], queues = [], more_queues = 0, objects = [], methods = [] } = overview;
   const { detail, ...summary } = verdict(overview);
   showVerdict({ ...summary, detail: [detail, contention(queues)] });
-  update(section("problems"), withOneRemedy(problems).map(problemCard));
+  update(section("problems"), withOneRemedy([...problems, ...notes.filter(({ alert }) => alert)]).map(problemCard));
   update(section("servers"), serversSection({ ...overview, servers }));
   update(section("methods"), methods.length ? methodTable(methods) : null);
   showPlots(servers);

@@ -3,7 +3,7 @@
 import { count, listed, number, plural, sentence } from "./words.js";
 
 /** Returns `{level, headline, detail}`; the level is "good", "warning" or "bad". */
-export function verdict({ asked, servers = [], problems = [] }) {
+export function verdict({ asked, servers = [], problems = [], notes = [] }) {
   const own = servers.find((server) => server.status.name === asked)?.status ?? {};
   const voters = servers.filter((server) => !server.status.learner);
   // A member that others hear runs, although this server cannot ask it.
@@ -35,6 +35,7 @@ export function verdict({ asked, servers = [], problems = [] }) {
     const warnings = problems.length > 1 ? `with ${count(problems.length)} warnings` : `but ${beginning(problems[0].text)}`;
     return { level: "warning", headline: `The cluster works, ${warnings}`, detail };
   }
+  if (notes.some(({ alert }) => alert)) return { level: "warning", headline: "The cluster works, but its digests differ", detail };
   const headline = servers.length === 1 ? "The server works" : `All ${servers.length} servers work`;
   return { level: "good", headline, detail };
 }

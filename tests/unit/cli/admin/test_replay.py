@@ -62,6 +62,11 @@ class BatchedText(Text):
         return b"from %d, %d long" % result
 
 
+class TextWithoutDigest(Text):
+    def digest(self):
+        raise ValueError("cannot hash")
+
+
 def frame(first_seq, *commands):
     return commands_frame(1 << 16, first_seq, 1, commands)
 
@@ -121,10 +126,25 @@ def test_each_command_is_shown_once_up_to_the_first_hole_and_nothing_changes():
         *("2.0 > b'a'", "2.0 < b'a'", "3.0 > b'b'", "3.0 < b'ab'", "3.1 > b'c'", "3.1 < b'abc'"),
         *("4.1 > b'd'", "4.1 < b'abcd'", r"5.0 > b'\n'", r"5.0 < b'abcd\n'"),
     ]
-    assert result.stderr.endswith("after slot 0 through slot 5. The last decided slot is 4.\n")
+    assert result.stderr.splitlines()[-2].endswith("after slot 0 through slot 5. The last decided slot is 4.")
     assert "Warning" not in result.stderr
     assert "outside" in replay("--save n1/identity", 128).stderr
     assert contents() == before
+
+
+@pytest.mark.parametrize(("line", "slot", "state"), [("", 5, b"abcd\n"), ("--until 3", 3, b"abc")])
+def test_the_last_line_has_the_digest_of_the_final_state(line, slot, state):
+    write()
+    expected = Text()
+    expected.load(state)
+    last = replay(line).stderr.splitlines()[-1]
+    assert (f"slot {slot}" in last, last.split()[-1]) == (True, expected.digest().hex())
+
+
+def test_a_digest_that_raises_is_a_warning_and_the_state_is_saved():
+    write(cls=TextWithoutDigest)
+    assert "cannot hash" in replay("--save b.db", machine=f"{__name__}:TextWithoutDigest").stderr
+    assert saved()[1] == b"abcd\n"
 
 
 def test_a_skip_omits_resent_copies_and_the_session_continues():
