@@ -32,6 +32,7 @@ from tests.campaigns.mutants.catalogue.bad_members import BAD_MEMBERS
 from tests.campaigns.mutants.catalogue.client import CLIENT
 from tests.campaigns.mutants.catalogue.commands import COMMANDS
 from tests.campaigns.mutants.catalogue.copies import COPIES
+from tests.campaigns.mutants.catalogue.differences import DIFFERENCES
 from tests.campaigns.mutants.catalogue.disk import DISK
 from tests.campaigns.mutants.catalogue.effects import EFFECTS
 from tests.campaigns.mutants.catalogue.forms import FORMS
@@ -72,6 +73,7 @@ MUTANTS = (
     *LOST_FILES,
     *SNAPSHOTS,
     *STATES,
+    *DIFFERENCES,
     *MEMBERS,
     *BAD_MEMBERS,
     *PROGRAMS,

@@ -1,0 +1,60 @@
+"""The comparison of whole states, and the snapshots after a rise of the cluster version."""
+
+from tests.campaigns.mutants.mutant import Mutant
+
+RULE = "comparing whole states"
+CHECK = "tests/unit/core/replica/test_state_check.py"
+
+DIFFERENCES = (
+    Mutant(
+        name="mark-without-a-quick-trial",
+        at="core.replica.state_check:StateCheck._hash",
+        old="and not self._failure",
+        new="",
+        rule=RULE,
+        why="a digest that has become slow stalls all members together",
+        tests=(f"{CHECK}::test_a_digest_that_has_become_slow_blocks_one_follower_at_a_time",),
+    ),
+    Mutant(
+        name="trial-while-a-voter-is-silent",
+        at="core.replica.state_check:StateCheck._partners",
+        old="configuration.nodes <= {self._node.me, *present}",
+        new="True",
+        rule=RULE,
+        why="a follower times a hash although the quorum needs it",
+        tests=(f"{CHECK}::test_nothing_is_hashed_while_a_voter_is_silent",),
+    ),
+    Mutant(
+        name="other-code-compared",
+        at="core.replica.state_check:StateCheck._fits",
+        old="theirs.code == self._code",
+        new="True",
+        rule=RULE,
+        why="a rolling upgrade that changes the dump causes a finding",
+        tests=(f"{CHECK}::test_other_code_is_not_compared",),
+    ),
+    Mutant(
+        name="notice-before-a-mark",
+        at="core.replica.replica:Replica._log_time_before",
+        old="each == MARK",
+        new="False",
+        rule=RULE,
+        why="a mark raises the version of an idle raw machine, which ends the way back",
+        tests=(
+            "tests/unit/api/test_differences.py"
+            "::test_a_mark_is_a_routine_entry_that_brings_no_notice_and_keeps_the_version",
+        ),
+    ),
+    Mutant(
+        name="log-of-the-old-version-kept",
+        at="core.replica.snapshot_policy:SnapshotPolicy.taken",
+        old="self.upgrade_slot",
+        new="0",
+        rule=RULE,
+        why="a member without the gate can get the commands of the old version",
+        tests=(
+            "tests/unit/core/replica/test_upgrade_snapshots.py"
+            "::test_the_log_is_compacted_although_a_member_still_needs_it",
+        ),
+    ),
+)
