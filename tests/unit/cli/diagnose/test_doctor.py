@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from examples.counter import Counter
 from paxos_rsm import __version__
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.diagnose import cluster_check, machine_check
@@ -92,6 +93,52 @@ def test_json_fields_and_table_show_the_problems(findings):
     }
     assert '"Text" : "n1 is slow"' in run("doctor", "-w", "fields").stdout
     assert "what to do" in run("doctor", "-w", "table").stdout
+
+
+def test_different_digests_are_a_note_that_keeps_the_exit_code(findings):
+    problems, servers = findings
+    status = pb.StatusResponse(name="n1", differs_from=["n2"], difference="slots 3 to 9\x1b[2J")
+    servers[0] = pb.ServerOverview(status=status)
+    result = run("doctor")
+    assert (result.exit_code, result.stdout) == (0, "Digests differ: the cluster with n1, n2\n")
+    assert all(word in result.stderr for word in ("note: ", "slots 3 to 9", "restore"))
+    assert "\x1b" not in result.stderr
+    as_json = shown("doctor")
+    assert (as_json["problems"], [each["alert"] for each in as_json["notes"]]) == ([], ["PaxosStatesDiffer"])
+
+    problems.append(WARNING)
+    result = run("doctor")
+    assert (result.exit_code, result.stdout) == (6, "warning: n1 is slow.\n  Wait.\n")
+    assert "slots 3 to 9" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("field", "word"), [({"not_compared": "too slow"}, "too slow"), ({"upgrade_is_unsaved": True}, "gates")]
+)
+def test_other_notes_leave_stdout_and_the_exit_code_alone(findings, field, word):
+    before = run("doctor").stdout
+    findings[1][0] = pb.ServerOverview(status=pb.StatusResponse(name="n1", **field))
+    result = run("doctor")
+    assert (result.exit_code, result.stdout) == (0, before)
+    assert word in result.stderr
+    assert len(shown("doctor")["notes"]) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_answered", "code"), [(False, 0), (True, 1)])
+def test_different_states_change_the_exit_code_only_with_different_results(start, is_answered, code):
+    members = start(3, make_machine=Counter)
+    for total, member in enumerate(members):
+        member.machine.load(b"%d" % total)
+    if is_answered:
+        assert run("submit", "1").exit_code == 0
+    asyncio.run(asyncio.sleep(20))
+    found = json.loads((result := run("doctor", "-w", "json")).stdout)
+    alerts = {key: [each["alert"] for each in found.get(key, ())] for key in ("notes", "problems")}
+    assert [key for key in alerts if "PaxosStatesDiffer" in alerts[key]] == [
+        "problems" if is_answered else "notes"
+    ]
+    assert result.exit_code == code, found
 
 
 def test_with_machine_the_cluster_is_checked_only_if_endpoints_are_given(findings, tmp_path):

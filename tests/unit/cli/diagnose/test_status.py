@@ -168,3 +168,15 @@ def test_the_versions_of_a_raw_machine_are_shown(start):
     assert "Code version of n2: 7; n1: 8. Cluster version: 7\n" in run("status").stdout
     versions = [(row["code_version"], row["cluster_version"]) for row in shown("status")]
     assert versions == [(8, 7), (7, 7), (None, None)]
+
+
+def test_different_states_are_a_warning_that_keeps_the_exit_code(start):
+    members = start(3, make_machine=Counter)
+    assert "differs" not in run("status").stderr
+    members[2].machine.load(b"7")
+    asyncio.run(asyncio.sleep(15))
+    result = run("status")
+    assert result.exit_code == 0
+    assert [("n3" in line, "doctor" in line) for line in result.stderr.splitlines() if "differs" in line] == [
+        (True, True)
+    ] * 3

@@ -245,3 +245,10 @@ def test_methods_are_a_table_with_the_busiest_first() -> None:
     assert head == ["method", "calls", "failed", "calls/s", "p99"]
     assert first == ["bank.Bank/Deposit", "1,093", "30", "1.5", "4.2", "ms"]
     assert second[0].endswith("Bank/Close\\x1b[2J")
+
+
+def test_only_the_notes_with_an_alert_are_shown():
+    differ = Problem("PaxosStatesDiffer", False, "", "the digests differ", "Restore")
+    slow = Problem("", False, "", "not compared", "Wait")
+    screen = "\n".join(drawn(replace(HEALTHY, notes=(differ, slow))))
+    assert ("digests differ" in screen, "not compared" in screen) == (True, False)

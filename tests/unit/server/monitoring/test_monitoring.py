@@ -3,13 +3,16 @@
 import asyncio
 import json
 
+import pytest
+
+from examples.counter import Counter
 from paxos_rsm._version import __version__
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.transport.transport import Transport
 from paxos_rsm.etcd.maintenance_service import API_LEVEL, ETCD_VERSION
 from paxos_rsm.machines.kv.types import Put, SetQuota
 from paxos_rsm.server.monitoring.monitoring import READ_TIMEOUT_S
-from tests.stage import joining, simulated, until
+from tests.stage import joining, simulated, staged, until
 from tests.unit.server.fakes import formed
 
 pytestmark = simulated
@@ -90,6 +93,19 @@ async def test_only_the_member_whose_state_differs_is_not_ready(stage):
     assert await answer(stage, "/health") == (503, '{"health":"false","reason":"ALARM CORRUPT"}')
     stage.show_status(configuration=members, divergent=frozenset({1}))
     assert (await answer(stage, "/readyz"))[0] == 503
+
+
+@pytest.mark.parametrize(
+    ("machine", "is_undecided", "status"),
+    [(Counter, True, 200), (Counter, False, 503), (lambda: None, True, 503)],
+)
+async def test_without_a_majority_a_raw_machine_stays_ready_but_the_store_does_not(
+    machine, is_undecided, status
+):
+    async with staged(machine()) as stage:
+        stage.show_status(divergent=frozenset({stage.node.me}), is_undecided=is_undecided)
+        assert (await answer(stage, "/readyz"))[0] == status
+        assert "CORRUPT" in (await answer(stage, "/health"))[1]
 
 
 async def test_a_learner_is_ready_and_says_that_it_has_no_vote(stage):
