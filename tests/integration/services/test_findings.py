@@ -94,6 +94,18 @@ def test_the_cluster_prints_each_finding_once(reader):
     assert output().count("warning: ") == 3
 
 
+def test_the_cluster_asks_for_no_digest_that_its_members_avoid(reader):
+    reader.start_cluster("paxos-rsm cluster --machine stamps:Stamps --compare-states-ms 0")
+    reader.type("paxos-rsm submit pid --command-timeout 1m")
+    assert "digests differ" in eventually(
+        lambda: reader.type("paxos-rsm status --digest 2>&1 | grep differ; true"), "digests"
+    )
+    reader.type("paxos-rsm submit clock")
+    eventually(lambda: lines_in(reader.cluster_output.read_text()) == LINES, "findings")
+    reader.stop_cluster()
+    assert "states differ" not in reader.cluster_output.read_text()
+
+
 @pytest.mark.parametrize("checked", [False, True])
 def test_a_server_watches_only_if_its_cluster_asks(checked, tmp_path, monkeypatch):
     (tmp_path / "stamps.py").write_text(MACHINE)
