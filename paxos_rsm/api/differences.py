@@ -17,6 +17,11 @@ POLL_S = 0.5
 METHODS_MAX = 8
 
 
+def _as_text(excuse: str) -> str:
+    """An excuse may quote an exception of the user's."""
+    return shown(excuse).encode(errors="replace").decode()
+
+
 class Differences:
     def __init__(self, replica: ReplicaHandle, hosting: Hosting) -> None:
         self._replica, self._hosting = replica, hosting
@@ -25,7 +30,7 @@ class Differences:
 
     def add_status(self, status: StatusResponse) -> None:
         if (states := self._replica.states) is not None:
-            status.not_compared = shown(states.excuse).encode(errors="replace").decode()
+            status.not_compared = _as_text(states.excuse)
             status.differs_from.extend(self._names())
             if states.differing:
                 status.results_differ, status.difference = states.results_differ, self._where()
@@ -45,7 +50,7 @@ class Differences:
         while (states := self._replica.states) is not None:
             await asyncio.sleep(POLL_S)
             if states.excuse and not excuse:
-                log.warning("this member does not compare its whole state: %s", shown(states.excuse))
+                log.warning("this member does not compare its whole state: %s", _as_text(states.excuse))
             excuse = states.excuse
             before, names, slots = names, ", ".join(self._names()), states.suspect_slots
             if names and slots != self._slots:
