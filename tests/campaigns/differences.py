@@ -79,16 +79,20 @@ class ComparedSimulation(Simulation):
         if not configuration or configuration.nodes - {each.node for each in members}:
             env.count("a voter is missing")
             return
-        deadline = env.tick + FINDING_TICKS
-        while (mistake := self._mistake(members)) and env.tick < deadline:
-            self._run_ticks(5)
-        if not mistake:
-            recovered_slot = self.oracle.chosen_through
-            self._run_ticks(MARK_TICKS * 5 // 2 if env.seed % 10 == 0 else 10)
-            mistake = self._mistake(members) or self._needless_mark(recovered_slot)
-        if mistake:
+        self._wait_until_right(members)
+        recovered_slot = self.oracle.chosen_through
+        self._run_ticks(MARK_TICKS * 5 // 2 if env.seed % 10 == 0 else 10)
+        self._wait_until_right(members)  # a message that the faults have delayed may have come meanwhile
+        if mistake := self._needless_mark(recovered_slot):
             raise Broken("differences", mistake)
         env.count("reported" if any(each.replica.states.differing for each in members) else "equal")
+
+    def _wait_until_right(self, members):
+        deadline = self.env.tick + FINDING_TICKS
+        while mistake := self._mistake(members):
+            if self.env.tick > deadline:
+                raise Broken("differences", mistake)
+            self._run_ticks(5)
 
     def _run_ticks(self, ticks):
         end = self.env.tick + ticks
