@@ -79,17 +79,17 @@ class ComparedSimulation(Simulation):
         if not configuration or configuration.nodes - {each.node for each in members}:
             env.count("a voter is missing")
             return
-        self._wait_until_right(members)
+        self._wait_until_right()
         recovered_slot = self.oracle.chosen_through
         self._run_ticks(MARK_TICKS * 5 // 2 if env.seed % 10 == 0 else 10)
-        self._wait_until_right(members)  # a message that the faults have delayed may have come meanwhile
+        self._wait_until_right()  # a message that the faults have delayed may have come meanwhile
         if mistake := self._needless_mark(recovered_slot):
             raise Broken("differences", mistake)
         env.count("reported" if any(each.replica.states.differing for each in members) else "equal")
 
-    def _wait_until_right(self, members):
+    def _wait_until_right(self):
         deadline = self.env.tick + FINDING_TICKS
-        while mistake := self._mistake(members):
+        while mistake := self._mistake():
             if self.env.tick > deadline:
                 raise Broken("differences", mistake)
             self._run_ticks(5)
@@ -99,7 +99,8 @@ class ComparedSimulation(Simulation):
         while self.env.tick < end:
             self.env.step()
 
-    def _mistake(self, members):
+    def _mistake(self):
+        members = [each for each in self._members() if each.up]  # a removal may be decided late
         for one, other in permutations(members, 2):
             states, differ = one.replica.states, one.loop.watched.fees != other.loop.watched.fees
             uncompared = one.process.context.run(getattr, states, "uncompared")  # by that server's clock
