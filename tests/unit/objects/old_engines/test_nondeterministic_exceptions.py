@@ -255,4 +255,5 @@ def test_without_source_every_except_clause_is_flagged():
 def test_every_package_of_objects_counts_as_ours():
     """An exception from a package that is missing there would count as a possible signal handler's."""
     found = pkgutil.walk_packages(objects.__path__, f"{objects.__name__}.")
-    assert {objects.__name__, *(each.name for each in found if each.ispkg)} <= OURS
+    packages = {objects.__name__, *(each.name for each in found if each.ispkg)}
+    assert packages - OURS == {"paxos_rsm.objects.hosting"}  # the server's side, which no command calls
