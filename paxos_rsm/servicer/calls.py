@@ -15,6 +15,10 @@ log = logging.getLogger("paxos_rsm.services.servicer.calls")  # operators filter
 IDEMPOTENCY_KEY = "idempotency-key"
 CALLER = ":caller"
 """The metadata that names the caller. Only a member or an administrator can set it."""
+PUSHBACK = "grpc-retry-pushback-ms"
+"""gRPC's trailer that controls retries. The value -1 forbids them."""
+RETRIED = (StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.RESOURCE_EXHAUSTED)
+"""The codes after which callers usually retry."""
 NO_STREAMS = "a replicated service streams only the responses of queries; see @no_side_effects"
 NO_ANSWER = b""
 """The result of a query that waits for a change."""
@@ -116,6 +120,10 @@ def _is_valid(trailer: ServiceCall.Header) -> bool:
     )
 
 
+NO_TERMS = failure(StatusCode.UNAVAILABLE, "not executed: the service is starting")
+FULL = failure(StatusCode.RESOURCE_EXHAUSTED, "not executed: recent idempotency keys fill idempotency_bytes")
+
+
 def not_a_query(name: str) -> bytes:
     """Returns the result of a command that was sent as a query. A ServiceChannel compares it, so it is permanent."""
     return failure(StatusCode.INVALID_ARGUMENT, name + NOT_A_QUERY.decode())
@@ -129,11 +137,22 @@ def decode_result(result: bytes) -> ServiceResult:
         return ServiceResult()
 
 
-def response_of(result: bytes) -> bytes:
-    """Returns the serialized response in a result, or raises its status as a StatusError."""
+def response_of(result: bytes, command: bytes = b"") -> bytes:
+    """Returns the serialized response in a result, or raises its status as a StatusError.
+
+    If the result's ``command`` has a key, a retry would only get the method's failure again. A trailer then says so.
+    """
     decoded = decode_result(result)
     if decoded.HasField("response"):
         return decoded.response
     if StatusCode.OK < decoded.code <= max(StatusCode):
-        raise StatusError(StatusCode(decoded.code), decoded.details, metadata_of(decoded.trailers))
+        trailers = metadata_of(decoded.trailers)
+        invites_retry = decoded.code in RETRIED and PUSHBACK not in dict(trailers)
+        if (
+            invites_retry
+            and result not in (NO_TERMS, FULL)
+            and has_key(metadata_of(decode_call(command).metadata))
+        ):
+            trailers += (Metadatum(PUSHBACK, "-1"),)
+        raise StatusError(StatusCode(decoded.code), decoded.details, trailers)
     raise StatusError(StatusCode.UNIMPLEMENTED, "the servers' state machine is not a gRPC service")

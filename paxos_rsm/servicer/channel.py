@@ -161,13 +161,16 @@ class ForwardedCall:
             self._is_query = self._waits = False
             self._commands[method.path] = time.monotonic() + REMEMBER_S
         else:
-            self._next = b""
-            yield method.response_type.FromString(calls.response_of(result))
+            command, self._next = b"" if self._is_query else self._next, b""
+            yield method.response_type.FromString(calls.response_of(result, command))
 
 
 def is_async(client: Any) -> bool:
     if not hasattr(client, "submit"):
-        raise TypeError(f"a replicated service takes a Client, AsyncClient or Server, not {client!r}")
+        raise TypeError(
+            f"a replicated service takes a Client, AsyncClient or Server, not {client!r}. "
+            "For grpcio's channels, use a FailoverChannel"
+        )
     return inspect.iscoroutinefunction(client.submit)
 
 

@@ -54,7 +54,6 @@ MAGIC = b"paxos_rsm service\n"
 LENGTH_BYTES = 8
 RAISED = "the method raised an exception; see the server log"
 """It omits the exception, whose text may differ between members."""
-NO_TERMS = failure(StatusCode.UNAVAILABLE, "not executed: the service is starting")
 FOREIGN = "a raw state machine wrote this data. Start that machine, or use a new data directory"
 HOW_TO_FIX = (
     ", and its changes so far remain. A fix changes results, so a rolling upgrade can lose writes. Gate the fix on "
@@ -187,7 +186,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         if terms is None:
             if not call.path:  # the directories of early releases do not record their kind of machine
                 raise MachineFailed(FOREIGN)
-            return NO_TERMS  # the notice before this command was lost
+            return calls.NO_TERMS  # the notice before this command was lost
         self.__refuse_if_old(terms)
         context_type = FirstContext if terms.format == FIRST_FORMAT else ServiceContext
         context = context_type(call.metadata, uuids_of(command, at, self.time_ms))

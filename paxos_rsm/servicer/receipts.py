@@ -8,7 +8,7 @@ from struct import Struct
 from zlib import crc32
 
 from paxos_rsm._proto.servicer_pb2 import ServiceCall
-from paxos_rsm.servicer.calls import IDEMPOTENCY_KEY, failure
+from paxos_rsm.servicer.calls import FULL, IDEMPOTENCY_KEY, failure
 from paxos_rsm.servicer.terms import Terms
 from paxos_rsm.wire.codes import StatusCode
 
@@ -29,7 +29,6 @@ OVERHEAD_BYTES = 200
 KEPT_SHARE = 4
 """The newest 1/KEPT_SHARE of ``idempotency_bytes`` stays at any age, because the logged time may jump."""
 REUSED = failure(StatusCode.INVALID_ARGUMENT, "not executed: another request has used this idempotency key")
-FULL = failure(StatusCode.RESOURCE_EXHAUSTED, "not executed: recent idempotency keys fill idempotency_bytes")
 
 
 class Receipts:
