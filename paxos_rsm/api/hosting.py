@@ -7,7 +7,7 @@ the class. To give a kind a new ability, add a method here instead of asking for
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from functools import cached_property
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from paxos_rsm._proto.admin_pb2 import ObjectOverview, StatusResponse
 from paxos_rsm.api.embedded_client import EmbeddedClient
@@ -24,6 +24,19 @@ from paxos_rsm.machines.version_floor import version_in
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.server_call import ServerCalls
 
+if TYPE_CHECKING:
+    from paxos_rsm.wire.http1.http_connection import HttpRequest
+    from paxos_rsm.wire.http1.http_responses import Response
+    from paxos_rsm.wire.inner_channel import InnerChannel
+
+
+class HttpMethods(Protocol):
+    """Serves a machine's methods over HTTP, by gRPC calls on ``channel``."""
+
+    async def answer(self, request: "HttpRequest", channel: "InnerChannel") -> "Response": ...
+
+    def close(self) -> None: ...
+
 
 class MachinePort(Protocol):
     """The gRPC methods that a machine adds to a server."""
@@ -37,6 +50,8 @@ class MachinePort(Protocol):
     """The calls at ``--listen-service-urls``. The server sets this if it has that port."""
 
     def methods(self, built_in: Methods) -> Methods: ...
+
+    def open_http(self) -> HttpMethods: ...
 
 
 class Hosting:

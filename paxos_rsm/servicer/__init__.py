@@ -2,13 +2,16 @@
 
 ::
 
+    curl ---------> connect.py
+                       v
     any stub -----> port.py --------------------------------+
                                                             +--> ServiceCall --> log, or read index --> machine.py
     any stub -----> front.py --+--> channel.py --> session -+
     Python stub ---------------+
 
 Read ``machine`` first. ``terms`` keeps members with different protos in agreement, and ``receipts`` answers retries.
-``context`` is what a method sees, and ``streams`` turns a generator into a series of queries.
+``context`` is what a method sees, and ``streams`` turns a generator into a series of queries. ``failover`` retries
+the calls of a Python stub at ports or fronts.
 Other packages import these modules only after :func:`is_service`, so that the store does not load them.
 """
 

@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from paxos_rsm import errors
 from paxos_rsm.api.deadlines import Deadlines
@@ -28,6 +28,9 @@ from paxos_rsm.util.tls.tls import common_name
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.metadata import encode_metadata
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
+
+if TYPE_CHECKING:
+    from paxos_rsm.servicer.connect import ConnectApi
 
 log = logging.getLogger("paxos_rsm.services.servicer.port")  # operators filter by this name
 
@@ -62,6 +65,7 @@ class ServicePort(MachinePort):
         """Capacity for further commands. The budget itself counts only large requests."""
         self.of_callers: ServerCalls | None = None  # only there does a certificate name a caller
         self._keys = calls.logged_keys(machine.metadata_keys)
+        self._request_bytes_max = tuning.request_bytes_max
         self._response_bytes: Counter[str] = Counter()
         self._served = {
             path: RpcMethod(partial(self._begin, method.is_query), gives_stream=method.is_stream)
@@ -77,6 +81,11 @@ class ServicePort(MachinePort):
         return {
             path: RpcMethod(refuse, takes_stream=True) for path in self.schema.refused_paths
         } | self._served
+
+    def open_http(self) -> "ConnectApi":
+        from paxos_rsm.servicer.connect import ConnectApi
+
+        return ConnectApi(self.schema, self._keys, self._request_bytes_max)
 
     def _begin(self, is_query: bool, call: ServerCall) -> None:
         certificate = call.certificate() if call.calls is self.of_callers else None
@@ -97,7 +106,9 @@ class ServicePort(MachinePort):
             return False
         return memory.try_reserve(self._response_bytes[call.path], resume)
 
-    def answer(self, call: ServerCall, result: bytes, resume: Callable[[], None]) -> None:
+    def answer(
+        self, call: ServerCall, result: bytes, resume: Callable[[], None], command: bytes = b""
+    ) -> None:
         """Sends a result to the caller. If there is no memory for that, calls ``resume`` later instead."""
         self._response_bytes[call.path] = len(result)
         if call.response_memory.try_reserve(len(result), resume):
@@ -105,7 +116,7 @@ class ServicePort(MachinePort):
                 if call.path not in self.schema.methods:
                     self._send_page(call, result)
                 else:
-                    call.answer(calls.response_of(result))
+                    call.answer(calls.response_of(result, command))
             except StatusError as error:
                 call.fail(error.code, error.details, encode_metadata(error.trailers))
 
@@ -176,7 +187,7 @@ class _PortCommand:
 
     def set_result(self, result: bytes) -> None:
         self._port.client.forget(self)
-        self._port.answer(self._call, result, partial(self.set_result, result))
+        self._port.answer(self._call, result, partial(self.set_result, result), self._command)
 
     def set_exception(self, error: BaseException) -> None:
         if calls.may_retry(error, has_key=self._has_key):

@@ -11,7 +11,13 @@ Metadata = tuple[tuple[str, str | bytes], ...]
 
 RESERVED = frozenset([b"te", b"content-type", b"user-agent"])
 GRPC_METADATA = frozenset(
-    [b"grpc-status-details-bin", b"grpc-previous-rpc-attempts", b"grpc-trace-bin", b"grpc-tags-bin"]
+    [
+        b"grpc-status-details-bin",
+        b"grpc-previous-rpc-attempts",
+        b"grpc-retry-pushback-ms",
+        b"grpc-trace-bin",
+        b"grpc-tags-bin",
+    ]
 )
 """Fields that are metadata although their names start with grpc-."""
 PRINTABLE = "".join(map(chr, range(0x21, 0x7F))).replace("%", "")

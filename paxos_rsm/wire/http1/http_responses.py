@@ -29,6 +29,8 @@ HTTP_STATUS: dict[StatusCode, int] = {
     StatusCode.DATA_LOSS: 500,
 }
 """The mapping of etcd's gateway."""
+CLIENT_CLOSED = 499
+"""A status that nginx has introduced, and Connect uses."""
 
 
 @record

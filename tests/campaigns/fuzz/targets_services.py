@@ -1,13 +1,28 @@
 """Calls of a user's gRPC service."""
 
+import gzip
+import json
+from contextlib import closing, nullcontext
 from json import JSONDecodeError
+from random import Random
+from types import SimpleNamespace
+
+from google.rpc import status_pb2
 
 from paxos_rsm.grpcio import no_side_effects
+from paxos_rsm.servicer import connect
 from paxos_rsm.servicer.calls import decode_result, response_of
+from paxos_rsm.servicer.connect import ConnectApi
+from paxos_rsm.servicer.json_messages import request_from_json, response_as_json
+from paxos_rsm.servicer.schema import schema_of
 from paxos_rsm.servicer.text import call_text, result_text
 from paxos_rsm.testing.servicers import DrawnRequests
-from paxos_rsm.wire.codes import StatusError
-from tests.campaigns.fuzz.target import Target, require
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.http1.http_connection import HttpConnection, HttpRequest
+from paxos_rsm.wire.memory_budget import MemoryBudget
+from paxos_rsm.wire.rpc_stream import prefixed
+from tests.campaigns.fuzz.target import ERROR_CHARS_MAX, Answered, Target, require, run
+from tests.support.parcels import FOLLOW, SEND, Parcel, Parcels, drawn_parcel
 from tests.support.till import AT, Entry, Till, add, call_of, noticed, restored
 
 
@@ -52,9 +67,124 @@ def make_next_query(rng):
     return None, decode_result(noticed(EchoingTill()).query(first)).next_query
 
 
+# ---- over HTTP -----------------------------------------------------------------------------------------------
+
+ODD_VALUES = [
+    None,
+    True,
+    0,
+    -1,
+    1.5,
+    1e300,
+    2**64,
+    "",
+    "é",
+    "YQ",
+    "\ud800",
+    [],
+    [None],
+    [[]],
+    {},
+    {"@type": 1},
+]
+
+
+def make_json(rng):
+    return None, response_as_json(drawn_parcel(rng).SerializeToString(), Parcel)
+
+
+def read_json(text):
+    for ignores_unknown in (True, False):
+        request = Parcel.FromString(request_from_json(text, Parcel, ignores_unknown=ignores_unknown))
+    again = request_from_json(response_as_json(request.SerializeToString(), Parcel), Parcel)
+    require(str(Parcel.FromString(again)) == str(request), "it changes when it is encoded again")
+
+
+def read_odd_value(seed):
+    """Mutated bytes are rarely valid JSON. So this replaces one value of a request, unless the seed ends in `real`."""
+    rng = Random(seed)
+    place = request = {"parts": [json.loads(make_json(rng)[1])]}
+    while not seed.endswith(b"real"):
+        key = rng.choice(list(place) if isinstance(place, dict) else range(len(place)))
+        if not (place[key] and isinstance(place[key], dict | list)) or rng.random() < 0.1:
+            place[key] = rng.choice(ODD_VALUES)
+            break
+        place = place[key]
+    read_json(json.dumps(request).encode())
+
+
+def make_http(rng):
+    """The bits of the first byte choose a stream, gzip and JSON."""
+    choices, body = rng.randrange(8), drawn_parcel(rng, depth=0).SerializeToString()
+    body = response_as_json(body, Parcel) if choices & 4 else body
+    body = gzip.compress(body, mtime=0) if choices & 2 else body
+    return None, bytes([choices]) + (bytes([choices >> 1 & 1]) + prefixed(body)[1:] if choices & 1 else body)
+
+
+async def answer_http(data):
+    """Passes a request to a member that echoes it, in two pieces."""
+    choices, pieces, called = sum(data[:1]), [], []
+    kind = "application/" + "connect+" * (choices & 1) + ("json" if choices & 4 else "proto")
+    headers = {
+        "content-type": kind,
+        "connect-" * (choices & 1) + "content-encoding": "gzip" * bool(choices & 2),
+    }
+
+    async def body(*_):
+        return unread.pop() if unread else b""
+
+    async def read():
+        return pieces.pop(0) if pieces else None
+
+    async def unframed(_path, request, **_):
+        called.append(request)
+        pieces.extend([prefixed(request)[:3], prefixed(request)[3:]])
+        return SimpleNamespace(read=read, cancel=pieces.clear)
+
+    unread, connection = [data[1:]], HttpConnection(None, None, set(), 9, MemoryBudget(*[1 << 20] * 4))
+    connection.more_of_body, connection.transport = body, SimpleNamespace(get_extra_info=lambda _: None)
+    request = HttpRequest("POST", FOLLOW if choices & 1 else SEND, "", headers, connection)
+    with closing(ConnectApi(schema_of(Parcels), (), 1 << 20)) as api:
+        response = await api.answer(request, SimpleNamespace(unframed=unframed, delaying_answers=nullcontext))
+        text = (
+            response.body
+            if isinstance(response.body, bytes)
+            else b"".join([each async for each in response.body])
+        )
+    if not called:
+        require(b'"invalid_argument"' in text and len(text) < ERROR_CHARS_MAX, f"a refusal is {text[:200]}")
+        raise Answered("refused")
+    require(choices & 4 or called[0] in text, "a binary response has changed")
+
+
+def make_status(rng):
+    status = status_pb2.Status(code=3, message="no")
+    status.details.add().Pack(drawn_parcel(rng, depth=0))
+    return None, status.SerializeToString()
+
+
+def describe(status):
+    """A method can set any bytes as its details."""
+    response = connect._failure(StatusError(StatusCode.ABORTED, "no", [(connect.DETAILS, status)]))
+    require(response.status == 409, "the code is lost")
+    if not json.loads(response.body).get("details"):
+        raise Answered("no details")
+
+
 BAD_CURSOR = (JSONDecodeError, UnicodeDecodeError, TypeError, RecursionError)
 """The server answers an exception in a query with an error."""
 TARGETS = [
     Target("service-call", make, execute, (StatusError,)),
+    Target("service-json", make_json, read_json, (ValueError,), is_proto=False, blows_up=False),
+    Target(
+        "service-json-values",
+        lambda rng: (None, rng.randbytes(8) + b"real"),
+        read_odd_value,
+        (ValueError,),
+        is_proto=False,
+        blows_up=False,
+    ),
+    Target("service-http", make_http, lambda data: run(answer_http(data)), is_proto=False, blows_up=False),
+    Target("service-details", make_status, describe, blows_up=False),
     Target("service-stream", make_next_query, follow, BAD_CURSOR),
 ]

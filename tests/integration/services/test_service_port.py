@@ -1,8 +1,9 @@
 """What a caller can and cannot do at the service port of a server with TLS."""
 
 import asyncio
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import replace
+from itertools import product
 
 import httpx
 import pytest
@@ -103,21 +104,42 @@ async def test_only_the_service_health_and_reflection_have_methods_there(doors, 
 
 
 @pytest.mark.parametrize("http2", [False, True])
-async def test_no_http_route_is_served_there(doors, server, http2):
-    async def status_of(address, name, method, path):
+async def test_only_the_methods_are_http_routes_there(doors, server, http2):
+    async def served(address, name):
+        """Returns the routes that are answered with neither 404 nor 405."""
         async with httpx.AsyncClient(
             verify=doors.tls(name), http2=http2, trust_env=False, timeout=None
         ) as client:
-            with suppress(httpx.TransportError):
-                return (await client.request(method, f"https://{address}{path}")).status_code
+            found = {}
+            for method, path in product(("GET", "POST"), paths):
+                async with client.stream(method, f"https://{address}{path}", json={}) as response:
+                    found[method, path] = response.status_code
+        return {route: status for route, status in found.items() if status not in (404, 405)}
 
-    pages = [("GET", path) for path in server._services.http._monitoring.pages()]
-    calls = [("POST", f"{prefix}/{path}") for prefix in PREFIXES for path in routes()]
-    for route in (("GET", "/metrics"), ("POST", "/v3/maintenance/status")):
-        assert route in pages + calls
-        assert await status_of(doors.client, "root", *route) == 200
-    found = {await status_of(doors.service, "ann", *route) for route in pages + calls}
-    assert found == ({405, 415} if http2 else {None})
+    paths = ["/metrics", "/v3/maintenance/status"]
+    assert await served(doors.client, "root") == {("GET", paths[0]): 200, ("POST", paths[1]): 200}
+    paths = [*server._services.http._monitoring.pages(), *server._services.grpc.calls.methods]
+    paths += [f"{prefix}/{path}" for prefix in PREFIXES for path in routes()]
+    assert {"/", "/metrics", "/v3/maintenance/status", "/paxos_rsm.v1.Admin/Status"} <= set(paths)
+    streams = {(method, "/till.Till/Follow"): 501 for method in ("GET", "POST")}
+    assert await served(doors.service, "ann") == {("POST", ADD): 200, ("POST", GET): 200, **streams}
+
+
+@pytest.mark.parametrize("http2", [False, True])
+async def test_an_http_caller_has_the_same_name_and_keys_as_in_grpc(doors, server, http2):
+    async def post(address, name):
+        async with httpx.AsyncClient(
+            verify=doors.tls(name), http2=http2, trust_env=False, timeout=None
+        ) as client:
+            headers = {"Idempotency-Key": "k", "Caller": "eve"}
+            return (await client.post(f"https://{address}{ADD}", json={"cents": 1}, headers=headers)).json()
+
+    assert await doors.call(doors.service, "ann", metadata=[("idempotency-key", "k")]) == ("ann", 1)
+    assert await post(doors.service, "ann") == {"note": "ann", "cents": 1}
+    assert await post(doors.service, "bob") == {"note": "bob", "cents": 2}
+    assert (await post(doors.client, "root"))["code"] == "unauthenticated"
+    with pytest.raises((httpx.TransportError, OSError)):
+        await post(doors.service, "root")
 
 
 async def test_reflection_describes_only_the_served_protos(doors, server):
@@ -215,6 +237,8 @@ async def test_settings_that_would_not_protect_the_cluster_are_refused(doors, tm
         ("all with https", {"listen_service_urls": (f"https://{doors.service}", f"http://{doors.service}")}),
         ("only CAs", {"service_trusted_ca_file": str(doors.admins.client("root").cert_file)}),
         ("all with https", {"listen_service_urls": ()}),
+        ("name each origin", {"service_cors": ("https://shop.example", "*")}),
+        ("needs --listen-service-urls", {"service_cors": ("http://a",), "listen_service_urls": ()}),
         ("separate ports", {"listen_service_urls": doors.config.listen_client_urls}),
     ]:
         with pytest.raises(ConfigError, match=words):

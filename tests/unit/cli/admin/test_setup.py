@@ -235,6 +235,19 @@ def test_a_service_port_gets_a_separate_ca_whose_key_stays_off_the_servers():
     assert "callers/ca.crt is missing" in refused("setup", code=1)
 
 
+def test_the_origins_of_a_service_are_checked_remembered_and_removed():
+    set_up(f"{THREE} --machine shop:Shop --package {wheel(1, '')}")
+    assert "needs --service-port" in refused("setup", "--service-cors=https://a.example", code=1)
+    for origin in ("*", "a.example", "https://a.example/"):
+        assert "each origin" in refused("setup", "--service-port", "9000", "--service-cors", origin, code=1)
+    set_up("--service-port 9000 --service-cors https://a.example,http://b:8000")
+    set_up("db4=db4.example")
+    assert "PAXOS_RSM_SERVICE_CORS=https://a.example,http://b:8000\n" in settings("db4")
+    set_up("--service-cors=")
+    assert "CORS" not in settings("db4")
+    assert "service_cors" not in Path("paxos/setup.json").read_text()  # 0.9.0 would refuse it
+
+
 def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
     set_up(THREE)
     known_to_0_7 = {"machines", "users", "client_port", "peer_port", "is_existing", "package", "objects"}
