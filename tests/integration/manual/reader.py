@@ -10,7 +10,7 @@ from tests.integration.waiting import eventually
 from tests.manual import blocks
 
 ENDLESS = re.compile("paxos-rsm (log --follow|watch)")
-ELSEWHERE = {"make": "", "grpcurl": "grpcurl", "pip": ""}
+ELSEWHERE = {"make": "", "grpcurl": "grpcurl", "curl": "curl", "pip": ""}
 """Commands that need other programs, the whole repository or a package index."""
 OUTPUT = re.compile(r"^ *print\(.*\) +# (.*)$", re.MULTILINE)
 VARYING = re.compile(r"(?<=token )\d+|(?<=passed in ).*| +(?=\[100%])")
@@ -72,6 +72,8 @@ class Reader(Terminal):
     def console(self, block):
         """Types a block, and compares the output. Standard error may have more, such as a warning of a slow server."""
         block = re.sub(r"(?<=kill -9 )\d+", lambda _: self.leader_pid(), self.here(block))
+        if not shutil.which("curl"):
+            block = re.sub(r"\$ curl .*\n(?:[^$].*\n)*", "", block)
         shown = [line for line in block.splitlines() if not line.startswith("$ ")]
         may_fail = ["set +e"] * any(line.startswith("Error:") for line in shown)
         code, printed = self.run("exec 2>errors", *may_fail, *typed(block))

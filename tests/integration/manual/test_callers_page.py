@@ -1,10 +1,12 @@
-"""Follows the guide on the callers of a service."""
+"""Follows the guides on the callers of a service."""
 
+import re
 import shutil
 import time
 from contextlib import closing
 
 import grpc
+import httpx
 import jwt
 import pytest
 
@@ -13,12 +15,13 @@ from tests.integration.manual.reader import Reader
 from tests.integration.services.bank import CHANNEL_OPTIONS, EXAMPLE, BankStub, copy_example, pb
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
-from tests.manual import blocks
+from tests.manual import ROOT, blocks
 from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
 
 PAGE = "docs/build/grpc-callers.md"
+CALLING = "docs/build/grpc-calling.md"
 
 
 def test_the_service_port_and_the_front(tmp_path):
@@ -61,3 +64,25 @@ def test_the_service_port_and_the_front(tmp_path):
         assert b"the-subject" in written
         # The token of with_token.py has the same first part.
         assert [part for part in valid.split(".") if part.encode() in written] == []
+
+
+def test_curl_python_and_the_request_of_a_web_page(tmp_path):
+    """tests/interop/test_connect_clients.py opens the page in a browser."""
+    copy_example(tmp_path)
+    generate(tmp_path)
+    member, page = blocks(CALLING, begin="## A web page")
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
+        reader.read(CALLING, end="## A web page")
+        reader.stop_cluster()
+
+        [server] = typed(reader.here(member.text))
+        urls = " --listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380"
+        _, output = reader.start(server + reader.here(urls))
+        eventually(lambda: "ready to serve" in output.read_text(), "member")
+        [url] = re.findall('fetch\\("(.*?)"', reader.here(page.text))
+        with httpx.Client(
+            trust_env=False, timeout=None, headers={"Origin": "http://localhost:8000"}
+        ) as browser:
+            response = browser.post(url, json={"name": "ann", "cents": 1})
+        assert response.headers["access-control-allow-origin"] == "http://localhost:8000"
+        assert f"shows `{response.text.strip()}`" in (ROOT / CALLING).read_text("utf-8")
