@@ -20,6 +20,8 @@ __all__ = [
     "ROOT",
     "Unavailable",
     "command",
+    "connect_modules",
+    "connect_python",
     "dynamo",
     "etcdctl35",
     "go_client",
@@ -44,6 +46,13 @@ PATRONI = "patroni[etcd3,raft,psycopg2-binary]==4.1.5"
 DYNAMO = "ai-dynamo-runtime==1.6.1"
 GOOGLE = ("google-api-core==2.46.2", "googleapis-common-protos==1.76.0", "grpcio-status==1.86.1")
 NODE_PACKAGES = ("@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1", "etcd3@1.1.2")
+CONNECT_PYTHON = ("connectrpc==0.13.0", "protobuf-py==0.7.0", "pyqwest==0.16.0")
+CONNECT_PACKAGES = (
+    *(f"@connectrpc/{name}@2.1.2" for name in ("connect", "connect-node", "connect-web")),
+    "@bufbuild/protobuf@2.17.0",
+    "esbuild@0.28.2",
+)
+"""Later releases of Connect need Node.js 22."""
 GOPATH = Path("/usr/share/gocode")
 INSTALL_TIMEOUT_S = 300.0
 
@@ -178,6 +187,12 @@ def dynamo() -> str:
 
 
 @cache
+def connect_python() -> str:
+    """Returns a Python with Connect's client. Raises Unavailable."""
+    return _python_with("connect", *CONNECT_PYTHON)
+
+
+@cache
 def google_python() -> str:
     """Returns a Python with Google's client library and common protos, which can also run our servers.
 
@@ -249,12 +264,22 @@ def _python_with(name: str, *packages: str, base: str = sys.executable) -> str:
 @cache
 def node_modules() -> Path:
     """Returns the directory with ``@grpc/grpc-js`` and ``etcd3``. Raises Unavailable."""
+    return _node_with("node-with-etcd3", *NODE_PACKAGES)
+
+
+@cache
+def connect_modules() -> Path:
+    """Returns the directory with Connect for Node.js and for the web, and a bundler. Raises Unavailable."""
+    return _node_with("node-with-connect", *CONNECT_PACKAGES)
+
+
+def _node_with(name: str, *packages: str) -> Path:
     command("node")
-    folder = KEPT / "node-with-etcd3"
+    folder = KEPT / name
     ready = folder / "ready"
     if not ready.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        _run([command("npm"), "install", "--no-audit", "--no-fund", "--prefix", str(folder), *NODE_PACKAGES])
+        _run([command("npm"), "install", "--no-audit", "--no-fund", "--prefix", str(folder), *packages])
         ready.touch()
     return folder / "node_modules"
 
