@@ -1,0 +1,171 @@
+"""Compares JSON calls to examples/bank on three members with the same methods in an unreplicated FastAPI application.
+
+    python -m benchmarks.service_http --rounds 7 --seconds 1
+
+``h2load`` sends the calls to the leader's service port. With HTTP/1.1, each call in flight has a connection. With
+HTTP/2, all share one. Each load of commands is checked against the balance of its account.
+
+The application runs in one uvicorn worker, because its state is in memory. It writes no access log, and serves only
+HTTP/1.1. uvicorn is faster with the packages httptools and uvloop, so the first line says which of them it has found.
+"""
+
+import argparse
+import json
+import multiprocessing
+import socket
+import subprocess
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from functools import partial
+from http.client import HTTPConnection
+from importlib.metadata import version
+from importlib.util import find_spec
+from pathlib import Path
+
+import uvicorn
+from fastapi import FastAPI
+from pydantic import BaseModel
+
+from benchmarks.peers.unary import WARM_UP_S, lasting, latencies_ms, parse, settled
+from benchmarks.run import cpu_s
+from benchmarks.service import IN_FLIGHT, ROOT, cluster_of
+from benchmarks.service_streams import print_table
+from paxos_rsm.lab.chaos.gaps import percentile
+from paxos_rsm.testing import LocalCluster, PortHolder
+
+DEPOSIT, GET_ACCOUNT = "/bank.Bank/Deposit", "/bank.Bank/GetAccount"
+CALLS = {"commands": (DEPOSIT, '{"name":"ann","cents":1}'), "queries": (GET_ACCOUNT, '{"name":"ann"}')}
+HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
+
+
+class DepositRequest(BaseModel):
+    name: str
+    cents: int
+
+
+class GetAccountRequest(BaseModel):
+    name: str
+
+
+class Account(BaseModel):
+    name: str
+    cents: int
+
+
+def serve_with_fastapi(listener: socket.socket) -> None:
+    application, cents = FastAPI(), Counter[str]()
+
+    # FastAPI runs a plain function in a thread, which is slower.
+    @application.post(DEPOSIT)
+    async def deposit(request: DepositRequest) -> Account:
+        cents[request.name] += request.cents
+        return Account(name=request.name, cents=cents[request.name])
+
+    @application.post(GET_ACCOUNT)
+    async def get_account(request: GetAccountRequest) -> Account:
+        return Account(name=request.name, cents=cents[request.name])
+
+    uvicorn.Server(uvicorn.Config(application, log_level="error", access_log=False)).run([listener])
+
+
+@contextmanager
+def fastapi_server() -> Iterator[tuple[str, int | None]]:
+    """Yields the address and the process ID."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted connections inherit it
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        process = multiprocessing.get_context("spawn").Process(target=serve_with_fastapi, args=(listener,))
+        process.start()
+    try:
+        yield address, process.pid
+    finally:
+        process.kill()
+        process.join()
+
+
+def balance(address: str) -> int:
+    with closing(HTTPConnection(address)) as connection:
+        connection.request("POST", *CALLS["queries"], {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        body = response.read()
+    if response.status != 200:
+        raise RuntimeError(f"{address} did not return the balance: {body!r}")
+    return int(json.loads(body).get("cents", 0))
+
+
+def measure(
+    address: str, pids: Sequence[int | None], http: str, kind: str, in_flight: int, seconds: float
+) -> dict[str, float]:
+    path, request = CALLS[kind]
+    connections = ["--h1", f"-c{in_flight}"] if http == HTTP1 else [f"-m{in_flight}"]
+    with tempfile.TemporaryDirectory(prefix="h2load-") as folder:
+        body, log = Path(folder, "body"), Path(folder, "log")
+        body.write_text(request, encoding="ascii")
+        options = [
+            *connections,
+            lasting(seconds),
+            f"--log-file={log}",
+            "-H",
+            "content-type: application/json",
+        ]
+        cents, before_s = settled(balance, address), cpu_s(*pids)
+        output = subprocess.check_output(
+            ["h2load", *options, "-d", body, f"http://{address}{path}"], text=True
+        )
+        used_s, deposited = cpu_s(*pids) - before_s, balance(address) - cents
+        load, latencies = parse(output), latencies_ms(log.read_text(encoding="ascii"))
+    if kind == "commands" and not load.succeeded <= deposited <= load.started:
+        raise RuntimeError(f"{load.succeeded:,} deposits succeeded, but the bank has executed {deposited:,}")
+    return {
+        "calls/s": load.calls_per_s,
+        **{f"p{percent}, ms": percentile(latencies or [0.0], percent) for percent in (50, 99)},
+        "CPU µs/call": used_s / max(load.succeeded, 1) * 1e6,
+    }
+
+
+def compare(cluster: LocalCluster, ports: Sequence[int], rounds: int, seconds: float) -> None:
+    addresses = {server.name: f"127.0.0.1:{port}" for server, port in zip(cluster, ports, strict=True)}
+    for server in cluster:
+        server.flags += ["--listen-service-urls", f"http://{addresses[server.name]}"]
+    cluster.start()
+
+    def at_leader(http: str, kind: str, in_flight: int, seconds: float) -> dict[str, float]:
+        pids = [each.pid for each in cluster]
+        return measure(addresses[cluster.wait_for_leader()], pids, http, kind, in_flight, seconds)
+
+    with fastapi_server() as (alone, pid):
+        servers = {
+            f"three members, {HTTP1}": partial(at_leader, HTTP1),
+            f"three members, {HTTP2}": partial(at_leader, HTTP2),
+            f"FastAPI, {HTTP1}": partial(measure, alone, [pid], HTTP1),
+        }
+        for load in servers.values():
+            load("commands", IN_FLIGHT, WARM_UP_S)
+        for title, in_flight in {f"{IN_FLIGHT} in flight": IN_FLIGHT, "sequential": 1}.items():
+            for kind in CALLS:
+                loads = {
+                    f"{kind}, {title}, {name}": partial(load, kind, in_flight, seconds)
+                    for name, load in servers.items()
+                }
+                print_table(rounds, loads)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--seconds", type=float, default=1, help="duration of each load")
+    options = parser.parse_args()
+    packages = ("fastapi", "uvicorn", "httptools", "uvloop")
+    print(", ".join(f"{each} {version(each)}" if find_spec(each) else f"no {each}" for each in packages))
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        PortHolder() as holder,
+        closing(cluster_of(ROOT, Path(folder, "bank"))) as cluster,
+    ):
+        compare(cluster, holder.take(len(cluster)), options.rounds, options.seconds)
+
+
+if __name__ == "__main__":
+    main()
