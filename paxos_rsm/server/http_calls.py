@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from paxos_rsm.api.hosting import HttpMethods, MachinePort
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.wire.http1.http_responses import Response
-from paxos_rsm.wire.http1.origins import Origins
+from paxos_rsm.wire.http1.origins import CallerOrigins, Origins
 
 if TYPE_CHECKING:
     from paxos_rsm.wire.http1.http_connection import HttpRequest
@@ -30,7 +30,7 @@ class HttpCalls:
         self._port, self._is_enabled = port, config.enable_grpc_gateway
         # `--cors '*'` is older than these calls. An upgrade must not open the methods to every page.
         self._admins = Origins(set(config.cors) - {"*"}, config.host_whitelist, own_urls)
-        self._callers = Origins(config.service_cors, config.host_whitelist, flag="--service-cors")
+        self._callers = CallerOrigins(config.service_cors, config.host_whitelist)
         self._methods: HttpMethods | None = None
 
     def is_call(self, request: "HttpRequest") -> bool:

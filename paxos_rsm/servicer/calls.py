@@ -17,7 +17,12 @@ CALLER = ":caller"
 """The metadata that names the caller. Only a member or an administrator can set it."""
 PUSHBACK = "grpc-retry-pushback-ms"
 """gRPC's trailer that controls retries. The value -1 forbids them."""
-RETRIED = (StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.RESOURCE_EXHAUSTED)
+RETRIED = (
+    StatusCode.CANCELLED,
+    StatusCode.UNAVAILABLE,
+    StatusCode.DEADLINE_EXCEEDED,
+    StatusCode.RESOURCE_EXHAUSTED,
+)
 """The codes after which callers usually retry."""
 NO_STREAMS = "a replicated service streams only the responses of queries; see @no_side_effects"
 NO_ANSWER = b""

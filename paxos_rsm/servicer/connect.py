@@ -6,10 +6,12 @@ metrics and logged command are those of gRPC. Only POST is served, because a bro
 
 import asyncio
 import base64
+import math
 import time
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any, TypeAlias
@@ -21,7 +23,7 @@ from paxos_rsm.servicer.calls import NO_STREAMS
 from paxos_rsm.servicer.json_messages import request_from_json, response_as_json
 from paxos_rsm.servicer.schema import ServiceSchema, UserMethod
 from paxos_rsm.util.protobuf import DECODE_ERRORS
-from paxos_rsm.util.varint import field_at
+from paxos_rsm.util.varint import fields
 from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.http1.http_connection import BodyTooLarge, HttpRequest
@@ -32,33 +34,53 @@ from paxos_rsm.wire.metadata import Metadata, decode_metadata, encode_metadata
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES, prefixed
 
 STATUS = HTTP_STATUS | {StatusCode.CANCELLED: CLIENT_CLOSED, StatusCode.FAILED_PRECONDITION: 400}
-DETAILS = "grpc-status-details-bin"
+DETAILS, DETAILS_FIELD = "grpc-status-details-bin", 3
+"""The trailer with a ``google.rpc.Status``, and the field of that message with the details."""
 COMPRESSED, END_OF_STREAM = b"\1", b"\2"
 """The flags of an envelope, which is otherwise the prefix of a gRPC message."""
 INLINE_BYTES = 2 * KIB
-"""Maximum bytes that the event loop converts itself. JSON takes up to 2 s per MB, which would stall all callers."""
+"""Maximum bytes that the event loop converts itself. JSON can take seconds per MB, which would stall all callers."""
 TIMEOUT_DIGITS_MAX = 10
 
-Encode: TypeAlias = Callable[[bytes], bytes]
+Prepare: TypeAlias = Callable[[], Awaitable[None]] | None
+
+
+class _JsonThread:
+    """Converts one message at a time. The others wait in their calls, so a client that leaves frees its message."""
+
+    def __init__(self) -> None:
+        self.executor, self._turn = ThreadPoolExecutor(1, "paxos-rsm-json"), asyncio.Lock()
+
+    async def run(self, convert: Callable[[], bytes], prepare: Prepare) -> bytes:
+        """Awaits ``prepare`` when the turn has come. The turn ends with the work, even if the call has ended before."""
+        async with AsyncExitStack() as turn:
+            await turn.enter_async_context(self._turn)
+            if prepare is not None:
+                await prepare()
+            work = asyncio.wrap_future(self.executor.submit(convert))
+            turn.pop_all()
+        work.add_done_callback(self._end_turn)
+        await asyncio.wait([work])
+        return work.result()
+
+    def _end_turn(self, work: "asyncio.Future[bytes]") -> None:
+        work.exception()  # if the call has ended, asyncio would log it
+        self._turn.release()
 
 
 class ConnectApi:
-    """Answers the HTTP requests for one service.
-
-    Invariant: only one large response at a time is outside the memory budget, while it is read and converted.
-    """
+    """Answers the HTTP requests for one service."""
 
     def __init__(self, schema: ServiceSchema, keys: Collection[str], request_bytes_max: int) -> None:
         """``keys`` names the metadata that is logged."""
         self._schema, self._keys = schema, {*keys, "traceparent"}
         self._body_bytes_max = 2 * request_bytes_max + SMALL_BYTES  # for base64 and the names of fields
-        # Two, so that an ordinary message does not wait for a huge one.
-        self._threads = [ThreadPoolExecutor(1, "paxos-rsm-json") for _ in range(2)]
-        self._large_response = asyncio.Lock()
+        self._threads: defaultdict[int, _JsonThread] = defaultdict(_JsonThread)
+        """One for each eightfold of the size, so that no message waits for a much larger one."""
 
     def close(self) -> None:
-        for thread in self._threads:
-            thread.shutdown(wait=False)
+        for thread in self._threads.values():
+            thread.executor.shutdown(wait=False)
 
     async def answer(self, request: HttpRequest, channel: InnerChannel) -> Response:
         """Answers a request whose origin is allowed, by a call on ``channel``. Does not raise."""
@@ -79,11 +101,11 @@ class ConnectApi:
         is_json = kind.endswith("json")
         try:
             call = await self._begin(request, channel, method, is_json=is_json)
-            responses = self._responses(call, channel, partial(_encoded, method, is_json))
+            responses = self._responses(request, channel, call, method, is_json=is_json)
             if method.is_stream:
                 return Response(HTTPStatus.OK, _with_end(responses), kind)
             [response] = [each async for each in responses]
-            return Response(HTTPStatus.OK, response + b"\n" * is_json, kind)  # for terminals
+            return Response(HTTPStatus.OK, response + b"\n" if is_json else response, kind)
         except Exception as error:
             return (
                 Response(HTTPStatus.OK, _end_of_stream(error), kind) if method.is_stream else _failure(error)
@@ -93,69 +115,87 @@ class ConnectApi:
         self, request: HttpRequest, channel: InnerChannel, method: UserMethod, *, is_json: bool
     ) -> ChannelCall:
         """Reads the request, and sends it. Raises StatusError if it must not run."""
-        began_at, headers = time.monotonic(), request.headers
-        timeout_s, metadata = _timeout_and_metadata(headers, self._keys)
+        timeout_s, metadata = _timeout_and_metadata(request.headers, self._keys)
+        deadline = time.monotonic() + timeout_s
         try:
-            data = await _message_in(request, self._body_bytes_max, is_stream=method.is_stream)
-            if is_json:
-                # Generated clients send this header, and may have a newer proto. People make typos instead.
-                is_generated = "connect-protocol-version" in headers
-                parse = partial(
-                    request_from_json, request_type=method.request_type, ignores_unknown=is_generated
-                )
-                data = await self._convert(parse, data)
+            async with asyncio.timeout(timeout_s if timeout_s < math.inf else None):
+                data = await _message_in(request, self._body_bytes_max, is_stream=method.is_stream)
+                if is_json:
+                    # Generated clients send this header, and may have a newer proto. People make typos instead.
+                    is_generated = "connect-protocol-version" in request.headers
+                    parse = partial(
+                        request_from_json, data, method.request_type, ignores_unknown=is_generated
+                    )
+                    data = await self._convert(request, len(data), parse)
         except BodyTooLarge:
             raise _invalid("the request is larger than --max-request-bytes allows") from None
         except ValueError as error:
             raise _invalid(f"the request is not a valid {method.request_type.__name__}: {error}") from None
-        if timeout_s is not None and (timeout_s := began_at + timeout_s - time.monotonic()) <= 0:
+        except TimeoutError:
+            deadline = 0
+        if (left_s := deadline - time.monotonic()) <= 0:
             raise StatusError(StatusCode.DEADLINE_EXCEEDED, "not executed: the deadline has passed")
-        return await channel.unframed(method.path, data, timeout_s=timeout_s, metadata=metadata)
+        return await channel.unframed(
+            method.path, data, timeout_s=left_s if left_s < math.inf else None, metadata=metadata
+        )
 
     async def _responses(
-        self, call: ChannelCall, channel: InnerChannel, encode: Encode
+        self,
+        request: HttpRequest,
+        channel: InnerChannel,
+        call: ChannelCall,
+        method: UserMethod,
+        *,
+        is_json: bool,
     ) -> AsyncGenerator[bytes, None]:
         """Yields the encoded responses. Those that have arrived together are one piece. Raises StatusError."""
         received = bytearray()
+
+        async def read_rest() -> None:
+            while len(received) < _end_of_message(received) and (part := await call.read()):
+                received.extend(part)
+
+        encode = partial(_take_messages, received, method, is_json=is_json)
         try:
             while part := await call.read():
-                received += part
-                if (end := _end_of_message(received, 0)) > SMALL_BYTES:
-                    with channel.delaying_answers():  # the rest stays in the budget until its turn
-                        async with self._large_response:
-                            while len(received) < end and (part := await call.read()):
-                                received += part
-                            encoded = await self._convert(encode, _take_messages(received))
-                    yield encoded
-                    del encoded  # a watch may be idle for long
-                elif end <= len(received):
-                    yield await self._convert(encode, _take_messages(received))
+                received.extend(part)
+                if is_json and (size := _end_of_message(received)) > SMALL_BYTES:
+                    with channel.delaying_answers():  # the rest stays in the memory budget until its turn
+                        encoded = [await self._convert(request, size, encode, read_rest)]
+                    yield encoded.pop()  # a watch may be idle for long
+                elif _end_of_message(received) <= len(received):
+                    yield await self._convert(request, len(received), encode) if is_json else encode()
         except RpcError as error:
             raise StatusError(error.code, error.details, call.trailing) from None
         finally:
             call.cancel()
 
-    async def _convert(self, convert: Encode, data: bytes) -> bytes:
-        if len(data) <= INLINE_BYTES:
-            return convert(data)
-        return await asyncio.wrap_future(self._threads[len(data) > SMALL_BYTES].submit(convert, data))
+    async def _convert(
+        self, request: HttpRequest, size_bytes: int, convert: Callable[[], bytes], prepare: Prepare = None
+    ) -> bytes:
+        if size_bytes <= INLINE_BYTES:
+            return convert()
+        with request.connection.converting(size_bytes):
+            return await self._threads[size_bytes.bit_length() // 3].run(convert, prepare)
 
 
 # ---- requests ----------------------------------------------------------------------------------------------
 
 
-def _timeout_and_metadata(headers: Mapping[str, str], keys: Collection[str]) -> tuple[float | None, Metadata]:
-    timeout_ms = headers.get("connect-timeout-ms")
+def _timeout_and_metadata(headers: Mapping[str, str], keys: Collection[str]) -> tuple[float, Metadata]:
+    timeout_ms, sent = (
+        headers.get("connect-timeout-ms"),
+        {key: headers[key] for key in headers if key in keys},
+    )
+    if timeout_ms is not None and not (timeout_ms.isdecimal() and len(timeout_ms) <= TIMEOUT_DIGITS_MAX):
+        raise _invalid(f"Connect-Timeout-Ms needs 1 to {TIMEOUT_DIGITS_MAX} digits")
+    if wrong := [key for key, value in sent.items() if not (value.isascii() and value.isprintable())]:
+        raise _invalid(f"the header {wrong[0]} must be printable ASCII")
     try:
-        metadata = decode_metadata(
-            (key.encode(), headers[key].encode("latin-1")) for key in headers if key in keys
-        )
-        encode_metadata(metadata)  # raises ValueError for values that a call cannot send
-        if timeout_ms is not None and not (timeout_ms.isdecimal() and len(timeout_ms) <= TIMEOUT_DIGITS_MAX):
-            raise ValueError(f"Connect-Timeout-Ms needs 1 to {TIMEOUT_DIGITS_MAX} digits")
+        metadata = decode_metadata((key.encode(), value.encode()) for key, value in sent.items())
     except ValueError as error:
-        raise _invalid(f"a header is invalid: {error}") from None
-    return None if timeout_ms is None else int(timeout_ms) / 1000, metadata
+        raise _invalid(str(error)) from None
+    return math.inf if timeout_ms is None else int(timeout_ms) / 1000, metadata
 
 
 async def _message_in(request: HttpRequest, bytes_max: int, *, is_stream: bool) -> bytes:
@@ -167,7 +207,9 @@ async def _message_in(request: HttpRequest, bytes_max: int, *, is_stream: bool) 
         )
     data, is_compressed = await request.body(bytes_max), coding == "gzip"
     if is_stream:
-        if data[:1] not in (b"\0", COMPRESSED * is_compressed) or _end_of_message(data, 0) != len(data):
+        if data[:1] not in (b"\0", COMPRESSED if is_compressed else None) or _end_of_message(data) != len(
+            data
+        ):
             raise _invalid("the body of a stream is one byte of flags, four bytes of length, and one message")
         data, is_compressed = data[PREFIX_BYTES:], data.startswith(COMPRESSED)
     return await request.decompressed(data, bytes_max) if is_compressed and data else data
@@ -180,31 +222,18 @@ def _invalid(reason: str) -> StatusError:
 # ---- responses ---------------------------------------------------------------------------------------------
 
 
-def _end_of_message(data: bytes | bytearray, start: int) -> int:
-    """Returns where the prefixed message at ``start`` ends. That is beyond ``data`` if it is incomplete."""
-    return start + PREFIX_BYTES + int.from_bytes(data[start + 1 : start + PREFIX_BYTES])
+def _end_of_message(data: bytes | bytearray) -> int:
+    """Returns where the first prefixed message ends. That is beyond ``data`` if it is incomplete."""
+    return PREFIX_BYTES + int.from_bytes(data[1:PREFIX_BYTES])
 
 
-def _take_messages(received: bytearray) -> bytes:
-    """Removes and returns the complete prefixed messages."""
-    start = 0
-    while (end := _end_of_message(received, start)) <= len(received):
-        start = end
-    taken, received[:start] = bytes(received[:start]), b""
-    return taken
-
-
-def _encoded(method: UserMethod, is_json: bool, messages: bytes) -> bytes:
-    """Converts prefixed gRPC messages to a part of a Connect response."""
-    parts, end = [], 0
-    while end < len(messages):
-        start, end = end + PREFIX_BYTES, _end_of_message(messages, end)
+def _take_messages(received: bytearray, method: UserMethod, *, is_json: bool) -> bytes:
+    """Removes the complete gRPC messages, and returns them as a part of a Connect response."""
+    parts = []
+    while (end := _end_of_message(received)) <= len(received):
+        part, received[:end] = bytes(received[PREFIX_BYTES:end]), b""
         try:
-            part = (
-                response_as_json(messages[start:end], method.response_type)
-                if is_json
-                else messages[start:end]
-            )
+            part = response_as_json(part, method.response_type) if is_json else part
         except ValueError as error:
             reason = f"{method.name} has succeeded, but JSON cannot express its response: {error}"
             raise StatusError(StatusCode.INTERNAL, reason) from None
@@ -230,7 +259,7 @@ def _end_of_stream(error: Exception | None) -> bytes:
 
 def _failure(error: Exception, status: int = 0, headers: Mapping[str, str] | None = None) -> Response:
     code, described = _described(error)
-    trailers = {f"trailer-{key}": ", ".join(values) for key, values in _trailers_of(error).items()}
+    trailers = {f"trailer-{key}": ", ".join(values).strip() for key, values in _trailers_of(error).items()}
     return Response(
         status or STATUS[code], json_line(described) + b"\n", "application/json", headers or trailers
     )
@@ -243,8 +272,11 @@ def _described(error: Exception) -> tuple[StatusCode, dict[str, Any]]:
         "code": code.name.lower().replace("cancelled", "canceled"),
         "message": message,
     }
-    with suppress(*DECODE_ERRORS, LookupError):  # the method has set none, or malformed ones
-        described["details"] = _details_in(dict(getattr(error, "trailers", ()))[DETAILS])
+    with suppress(*DECODE_ERRORS, LookupError, ValueError):  # the method has set none, or malformed ones
+        status = fields(dict(getattr(error, "trailers", ()))[DETAILS])  # google.rpc may not be installed
+        described["details"] = [
+            _detail_of(any_pb2.Any.FromString(each)) for n, each in status if n == DETAILS_FIELD
+        ]
     return code, described
 
 
@@ -255,17 +287,11 @@ def _trailers_of(error: Exception) -> dict[str, list[str]]:
     return found
 
 
-def _details_in(status: bytes) -> list[dict[str, Any]]:
-    """Converts field 3 of a ``google.rpc.Status``, whose package may not be installed."""
-    details: list[dict[str, Any]] = []
-    end = 0
-    while end < len(status):
-        number, start, end = field_at(status, end)
-        if number == 3:
-            detail = any_pb2.Any.FromString(status[start:end])
-            details.append(
-                {"type": detail.TypeName(), "value": base64.b64encode(detail.value).decode().rstrip("=")}
-            )
-            with suppress(Exception):  # its type is unknown here, or has no JSON
-                details[-1]["debug"] = json_format.MessageToDict(detail)
-    return details
+def _detail_of(detail: any_pb2.Any) -> dict[str, Any]:
+    found: dict[str, Any] = {
+        "type": detail.TypeName(),
+        "value": base64.b64encode(detail.value).decode().rstrip("="),
+    }
+    with suppress(Exception):  # its type is unknown here, or has no JSON
+        found["debug"] = json_format.MessageToDict(detail)
+    return found

@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import math
+import os
 import random
 import time
 import uuid
@@ -26,6 +27,8 @@ PAUSE_S = 0.2
 """Seconds to wait after all members have failed."""
 NOT_EXECUTED = "not executed: "
 """How members begin the details of a refusal, whatever its code."""
+FAILURES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+"""Codes after which another member may do better. A grpcio server that stops cancels its calls."""
 REFUSALS = (
     grpc.StatusCode.RESOURCE_EXHAUSTED,
     grpc.StatusCode.UNIMPLEMENTED,
@@ -45,9 +48,9 @@ class FailoverChannel:
         bank = BankStub(FailoverChannel([grpc.secure_channel(each, credentials) for each in members]))
         bank.Transfer(request, timeout=30)
 
-    A call is repeated after UNAVAILABLE and DEADLINE_EXCEEDED, until its ``timeout``, but for at most 45 s. If it then
-    raises one of these, its command may have run once. A stream is a generator, and fails over only until its first
-    response.
+    A call is repeated after UNAVAILABLE, DEADLINE_EXCEEDED and CANCELLED, until its ``timeout``. No attempt begins
+    after 45 s. If it then raises one of these, its command may have run once. A stream is a generator, and fails over
+    only until its first response.
 
     :param channels: a grpcio channel to each service port or front. You close them yourself. With those of
         ``grpc.aio``, await the calls.
@@ -94,7 +97,10 @@ class FailoverChannel:
         wait_for_ready: bool | None = None,
         compression: Any = None,
     ) -> Any:
-        if not has_key(metadata := tuple(metadata or ())):
+        metadata = tuple((os.fsdecode(key), value) for key, value in metadata or ())  # a name may be bytes
+        if not has_key(
+            (key, value.strip()) for key, value in metadata
+        ):  # HTTP/2 drops the spaces around a value
             metadata = ((IDEMPOTENCY_KEY, uuid.uuid4().hex), *metadata)
         request = copy.deepcopy(request)  # a key fits only one request, and the caller may reuse its object
 
@@ -150,13 +156,14 @@ class _CallAttempts:
     def pause_s(self, error: Any) -> float:
         """Returns the seconds to wait after a failed attempt. Raises the call's error if a retry cannot help."""
         code, details = error.code(), error.details() or ""
-        if any(key == PUSHBACK for key, _ in error.trailing_metadata() or ()):
+        pushback = dict(iter(error.trailing_metadata() or ())).get(PUSHBACK)
+        if pushback == "-1":
             raise error  # the command's own failure, which its key keeps
         is_refusal, self._error = details.startswith(NOT_EXECUTED), error
         if self._may_have_run and (is_refusal or code in REFUSALS):
             reason = f"an earlier attempt may have run. The last got {code.name}: {details.replace(NOT_EXECUTED, '')}"
             self._error = rpc_error(StatusCode.UNAVAILABLE, reason)
-        if self.has_response or code not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+        if self.has_response or pushback or code not in FAILURES:
             raise self._error
         self._may_have_run |= not (is_refusal or self._is_stream)
         self._share_s *= 2 if code is grpc.StatusCode.DEADLINE_EXCEEDED else 1

@@ -12,6 +12,7 @@ from paxos_rsm.wire.header_blocks import CONNECTION_FIELDS, Field, Head, encode_
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import ErrorCode
 from paxos_rsm.wire.http2_streams import Stream, StreamGone
+from paxos_rsm.wire.limits import SMALL_BYTES
 
 WINDOW_BYTES = 256 * 1024
 """Bytes that a client may send ahead of the protocol."""
@@ -127,7 +128,14 @@ class _StreamTransport(asyncio.Transport):
         """Converts the protocol's HTTP/1 response to HTTP/2 frames. Pauses the protocol if data has to be queued."""
         if self._is_closing:
             return
-        body = bytes(data)
+        body, connection = bytes(data), self._stream.connection
+        if (
+            connection.unsent_bytes > SMALL_BYTES
+            and connection.budget
+            and connection.budget.answers.is_exhausted
+        ):
+            self.abort()  # as for a gRPC call whose client is behind with reading
+            return
         try:
             if self._head is not None:
                 head, end, body = (self._head + body).partition(b"\r\n\r\n")

@@ -221,24 +221,50 @@ async def test_a_response_without_json_says_that_the_command_has_run(ports, monk
     assert (response.status_code, "has succeeded" in response.text) == (500, True)
 
 
-async def test_other_calls_go_on_while_a_large_request_is_converted(ports, monkeypatch):
+@pytest.fixture
+async def stuck(ports, monkeypatch):
+    """The conversion of a large request, which ends when the test sets the yielded event."""
     is_converting, may_end, read = threading.Event(), threading.Event(), connect.request_from_json
 
-    def slowly(data, **options):
-        if len(data) > 100_000:
+    def slowly(data, *arguments, **options):
+        if len(data) > 200_000:
             is_converting.set()
             may_end.wait()
-        return read(data, **options)
+        return read(data, *arguments, **options)
 
     monkeypatch.setattr(connect, "request_from_json", slowly)
-    large = asyncio.ensure_future(ports.client.post(SEND, json={"shortName": "x" * 200_000}))
+    large = asyncio.ensure_future(ports.client.post(SEND, json={"shortName": "x" * 300_000}))
     try:
         await until(is_converting.is_set)
-        for size in (10, 10_000):
-            assert (await ports.service.post(SEND, json={"shortName": "x" * size})).is_success
+        yield may_end
     finally:
         may_end.set()
-    assert (await large).json()["size"] == "3"
+    assert (await large).is_success
+
+
+async def test_other_calls_go_on_while_a_large_request_is_converted(ports, stuck):
+    for size in (10, 10_000, 100_000):
+        assert (await ports.service.post(SEND, json={"shortName": "x" * size})).is_success
+    request = Parcel(reply_bytes=300_000).SerializeToString()
+    assert (
+        await ports.service.post(COUNT, content=request, headers={"content-type": "application/proto"})
+    ).is_success
+
+
+async def test_a_message_that_waits_for_its_turn_is_counted_and_can_time_out(ports, stuck, monkeypatch):
+    body, pool = {"shortName": "x" * 300_000}, ports.server._services.grpc.calls.budget.requests
+    before = pool.size_bytes
+    response = await ports.service.post(SEND, json=body, headers={"connect-timeout-ms": "100"})
+    assert (response.status_code, "not executed" in response.text) == (504, True)
+    assert pool.size_bytes == before
+    waiting = asyncio.ensure_future(ports.service.post(COUNT, json=body))
+    await until(lambda: len(pool._delayed) == 2)  # neither client counts as slow
+    assert pool.size_bytes > before + 300_000
+    monkeypatch.setattr(pool, "is_exhausted", True)
+    assert (await ports.service.post(SEND, json={"shortName": "x" * 3000})).status_code == 503
+    stuck.set()
+    assert (await waiting).is_success
+    assert ports.machine.sent <= 1
 
 
 async def test_a_timeout_and_a_leaving_client_end_waiting_calls(ports):
@@ -270,6 +296,7 @@ async def test_a_stop_ends_a_watch_and_the_threads(ports):
         ({"cors": ("*",)}, []),
         ({"cors": (PAGE,)}, ["client"]),
         ({"service_cors": (PAGE,)}, ["service"]),
+        ({"service_cors": (f"{PAGE}:443",)}, ["service"]),
         ({"service_cors": ("*",)}, ["service"]),
         ({"service_cors": ("https://other.example",)}, []),
     ],
@@ -296,6 +323,10 @@ async def test_only_an_allowed_page_can_call(serving, settings, open_ports):
             assert (await client.post(COUNT, json={}, headers=rebound)).is_success == (
                 is_open and ("*",) in settings.values()
             )
+        own = {"origin": str(ports.service.base_url).rstrip("/")}
+        assert (await ports.service.post(COUNT, json={}, headers=own)).is_success == (
+            settings.get("service_cors") == ("*",)
+        )
         assert ports.machine.sent == len(open_ports)
 
 

@@ -175,24 +175,12 @@ def front_process(kind, cluster):
             process.kill()
 
 
-@contextmanager
-def cancelled_calls_are_a_known_bug():
-    """Expects only this failure, which depends on the calls that arrive while a front stops."""
-    try:
-        yield
-    except AssertionError as error:
-        if isinstance(error.__cause__, grpc.RpcError) and error.__cause__.code() == grpc.StatusCode.CANCELLED:
-            pytest.xfail("a front that stops ends calls with CANCELLED, which FailoverChannel does not retry")
-        raise
-
-
 @pytest.mark.parametrize("end", ["kill", "stop"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_command_runs_once_when_one_of_two_fronts_ends(new_bank, kind, end, tell):
     cluster = new_bank(1)
     cluster.start(timeout_s=TIMEOUT_S)
     with (
-        cancelled_calls_are_a_known_bug(),
         front_process(kind, cluster) as (process, ending),
         front_process(kind, cluster) as (_, staying),
         deposits([ending, staying], tell) as wait_for_callers,

@@ -22,6 +22,7 @@ REFUSALS = [
     rpc_error(StatusCode.UNIMPLEMENTED, "no such method"),
     rpc_error(StatusCode.UNAUTHENTICATED, "the token has expired"),
     rpc_error(StatusCode.INVALID_ARGUMENT, "not executed: too large"),
+    rpc_error(StatusCode.UNAVAILABLE, "not executed: rate limit", (calls.PUSHBACK, "100")),
 ]
 OWN_FAILURES = [
     rpc_error(StatusCode.NOT_FOUND, "no such account"),
@@ -145,8 +146,11 @@ def test_attempts_share_a_key_and_a_request_and_later_calls_avoid_the_failed_mem
 def test_a_callers_key_is_kept_unless_it_is_empty(members):
     members.add(OK, metadata=grpc.aio.Metadata((calls.IDEMPOTENCY_KEY, "own")))
     assert members.attempts[0].metadata == ((calls.IDEMPOTENCY_KEY, "own"),)
-    members.add(OK, metadata=[(calls.IDEMPOTENCY_KEY, "")])
-    assert calls.has_key(members.attempts[0].metadata)
+    members.add(OK, metadata=[(b"idempotency-key", b"own")])
+    assert members.attempts[0].metadata == ((calls.IDEMPOTENCY_KEY, b"own"),)
+    for blank in ("", " "):
+        members.add(OK, metadata=[(calls.IDEMPOTENCY_KEY, blank)])
+        assert members.attempts[0].metadata[0][1].strip()
 
 
 @pytest.mark.parametrize(

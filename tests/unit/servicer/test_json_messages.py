@@ -62,7 +62,6 @@ def test_invalid_base64_is_refused_at_every_place(text):
                 read(json.dumps(place), ignores_unknown=ignores_unknown)
 
 
-@pytest.mark.filterwarnings("ignore:Bool value")  # protobuf will refuse these too
 @pytest.mark.parametrize(
     ("text", "word"),
     [
@@ -73,6 +72,13 @@ def test_invalid_base64_is_refused_at_every_place(text):
         ('{"shortName": "a", "short_name": "b"}', "twice"),
         ('{"files": {"a": "", "a": ""}}', "twice"),
         ("[]", "object"),
+        ("null", "object"),
+        ('{"inner": "x"}', "object"),
+        ('{"any": []}', "object"),
+        ('{"parts": {"size": 1}}', "repeated"),
+        ('{"colour": 4294967297}', "colour"),
+        ('{"size": 9007199254740993.0}', "size"),
+        ('{"extra": {"a": 1e999}}', "finite"),
         ('""', "object"),
         ('{"inner": []}', "object"),
         ('{"nothing": ""}', "object"),
@@ -94,6 +100,10 @@ def test_invalid_base64_is_refused_at_every_place(text):
 def test_what_is_not_understood_is_refused_with_its_cause(text, word):
     with pytest.raises(ValueError, match=word):
         read(text)
+
+
+def test_a_whole_number_may_be_written_as_a_float():
+    assert read('{"size": 1e3, "colour": 1.0, "weight": 2}') == Parcel(size=1000, colour=1, weight=2)
 
 
 def test_a_newer_client_may_send_unknown_fields():
