@@ -24,8 +24,7 @@ class EmbeddedQuery(PendingQuery):
     """A query of the program that runs the server. The future ``answer`` gets its result or error."""
 
     def __init__(self, queries: Queries, request: bytes, serializable: bool, wait_s: float) -> None:
-        super().__init__(queries, serializable, wait_s)
-        self._request = request
+        super().__init__(queries, request, serializable, wait_s)
         self.answer: asyncio.Future[bytes] = queries.loop.create_future()
 
     def _due(self) -> None:

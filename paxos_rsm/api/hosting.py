@@ -84,6 +84,11 @@ class Hosting:
         """The machines that run code of users. The server records that code."""
         return [self.machine]
 
+    @property
+    def why_not_to_hash(self) -> str:
+        """Set if the machine has declared that a digest would block the server for long."""
+        return ""
+
     def start_helpers(
         self, stops: ExitStack, tuning: Tuning, kept: set[int], on_failed: Callable[[Exception], None]
     ) -> None:

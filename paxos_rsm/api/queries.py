@@ -21,6 +21,7 @@ from paxos_rsm.api.identity import Identities
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.api.large_answers import LargeAnswers
 from paxos_rsm.api.observers import CallCounter
+from paxos_rsm.api.stream_lanes import StreamLane
 from paxos_rsm.api.waiting_queries import WaitingQueries
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
@@ -56,6 +57,8 @@ class Queries:
         """Number of queries that sessions have executed."""
         self.counts: CallCounter | None = None
         """Set if the state machine is a gRPC service."""
+        self.lane_of: Callable[[bytes], StreamLane | None] = lambda _request: None
+        """Returns the lane of a paced query. None for a watch."""
 
     def execute(self, query: Callable[[Any], Any], request: Any, caller: Caller | None) -> Any:
         """Returns ``query(request)``, or the refusal of the caller, which is encoded if the request is.
@@ -83,14 +86,14 @@ class Queries:
 class PendingQuery(abc.ABC):
     """One or more queries from their arrival until their answer. Subclasses execute them and deliver the answer."""
 
-    def __init__(self, queries: Queries, serializable: bool, wait_s: float) -> None:
-        """``wait_s``: for how many seconds an empty answer is postponed."""
-        self._queries = queries
+    def __init__(self, queries: Queries, request: bytes, serializable: bool, wait_s: float) -> None:
+        """``request`` is the first query. ``wait_s``: for how many seconds an empty answer is postponed."""
+        self._queries, self._request = queries, request
         self._serializable = serializable
         self._waits_until = queries.loop.time() + wait_s if wait_s else None
         """Time from which an empty answer is final. None if it is final now."""
         self.is_paced = queries.has_streams and wait_s > 0
-        """Whether it runs only in the passes of the waiting queries. Otherwise streams could starve writes."""
+        """Whether it runs only when the waiting queries give it a turn. Otherwise streams could starve writes."""
         self._has_new_time = False
         """Whether the time in the state was renewed for the next execution."""
         self._is_woken = False
@@ -120,7 +123,10 @@ class PendingQuery(abc.ABC):
         if applied_slot is None:
             self._fail(Unavailable(UNCONFIRMED))
         elif self.is_paced and self._waits_until is not None:
-            self._queries.waiting.add_due(self._waits_until - self._queries.loop.time(), self._woken)
+            queries = self._queries
+            queries.waiting.add_due(
+                self._waits_until - queries.loop.time(), self._woken, queries.lane_of(self._request)
+            )
         else:
             self._due()
 

@@ -108,7 +108,8 @@ class SessionRead(PendingQuery):
     def __init__(
         self, shared: SessionReads, sink: ReadSink, access: SessionAccess, message: pb.Read, size_bytes: int
     ) -> None:
-        super().__init__(shared.queries, message.serializable, min(message.wait_ms, WAIT_MS_MAX) / 1000)
+        wait_s = min(message.wait_ms, WAIT_MS_MAX) / 1000
+        super().__init__(shared.queries, message.requests[0], message.serializable, wait_s)
         self.size_bytes = size_bytes
         self._has_reservation = False
         """Whether it may hold a reservation in the server's memory budget, which :meth:`end_steps` ends."""

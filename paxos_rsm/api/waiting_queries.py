@@ -2,24 +2,27 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from paxos_rsm.api.query_time import QueryTime
+from paxos_rsm.api.stream_lanes import (
+    PAUSE_SHARE,
+    QUERIES_PER_SLICE,
+    SLICE_S,
+    StreamLane,
+    StreamLanes,
+    Wake,
+    start_work,
+)
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.failures import guarded
 
 log = logging.getLogger("paxos_rsm.services.waiting_queries")  # operators filter by this name
 
-Wake: TypeAlias = Callable[[bool], None]
-
-QUERIES_PER_SLICE, SLICE_S = 100, 0.005
-"""Number of queries, and seconds, after which other callbacks get a turn, so that queries do not delay heartbeats."""
-PAUSE_SHARE = 4
-"""Length of the pause after all queries were repeated, as a multiple of the time that this took."""
 _DUE = object()
 """The part of a query that runs again even without a change."""
 
@@ -35,6 +38,7 @@ class WaitingQueries:
     """Queries without an answer yet. They are repeated after turns that have changed the state machine.
 
     Most changes may concern none of them. So a pause follows each pass, which limits them to a fifth of the CPU time.
+    Queries in a :class:`StreamLane` have another fifth, and are in no pass.
     """
 
     def __init__(self, replica: ReplicaHandle) -> None:
@@ -43,6 +47,8 @@ class WaitingQueries:
         self.time = QueryTime(replica)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Wake, _WaitingQuery] = {}
+        self._in_lanes: dict[Wake, asyncio.TimerHandle] = {}
+        self._lanes = StreamLanes(self._run)
         self._is_due = False
         """Whether the queries will be repeated, or are being repeated."""
         self._has_change = False
@@ -65,6 +71,7 @@ class WaitingQueries:
 
     def _installing(self, begins: bool) -> None:
         self._is_restoring = begins
+        self._lanes.hold(begins)
 
     def _part_of(self, request: bytes) -> object:
         """Returns the state that a query reads. If that is unknown, returns a value that equals no other."""
@@ -80,9 +87,13 @@ class WaitingQueries:
         timer = self._loop.call_later(0 if self.closed else seconds, self._end, wake)
         self._waiting[wake] = _WaitingQuery(timer, request, self._part_of(request))
 
-    def add_due(self, seconds: float, wake: Wake) -> None:
-        """Like :meth:`add`, but the next pass wakes it even without a change. So streams share the pauses."""
+    def add_due(self, seconds: float, wake: Wake, lane: StreamLane | None = None) -> None:
+        """Like :meth:`add`, but wakes it even without a change: in its lane, or else in the next pass."""
         timer = self._loop.call_later(0 if self.closed else seconds, self._end, wake)
+        if lane is not None:
+            self._in_lanes[wake] = timer
+            self._lanes.add(wake, lane)
+            return
         self._waiting[wake] = _WaitingQuery(timer, b"", _DUE)
         self._continued.append(wake)
         self._schedule()
@@ -92,16 +103,23 @@ class WaitingQueries:
             waiting = self._waiting.pop(wake, None)
             if waiting is not None:
                 waiting.timer.cancel()
+            elif (timer := self._in_lanes.pop(wake, None)) is not None:
+                timer.cancel()
+                self._lanes.forget(wake)
 
     def close(self) -> None:
         self.closed = True
         self.time.close()
-        for wake in list(self._waiting):
+        for wake in [*self._waiting, *self._in_lanes]:
             self._end(wake)
 
     def _end(self, wake: Wake) -> None:
         self.forget([wake])
         wake(False)
+
+    def _run(self, wake: Wake) -> None:
+        self.forget([wake])
+        wake(True)
 
     def _applied(self) -> None:
         """Schedules a pass over the waiting queries if the state may have changed."""
@@ -122,16 +140,15 @@ class WaitingQueries:
 
     def _repeat(self, due: Iterator[Wake]) -> None:
         """Wakes the next slice of queries."""
-        started, wake = self._loop.time(), None
+        work_s, wake = start_work(self._loop), None
         try:
             for wake in islice(due, QUERIES_PER_SLICE):
                 if self._is_due_now(wake):
-                    self.forget([wake])
-                    wake(True)
-                if self._loop.time() - started >= SLICE_S:
+                    self._run(wake)
+                if work_s() >= SLICE_S:
                     break
         finally:  # an exception in one query must not end the pass
-            self._spent_s += self._loop.time() - started
+            self._spent_s += work_s()
             self._loop.call_soon(self._end_pass if wake is None else partial(self._repeat, due))
 
     def _end_pass(self) -> None:

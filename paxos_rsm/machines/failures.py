@@ -9,6 +9,7 @@ from typing import Any
 
 from paxos_rsm.errors import InvariantViolation, MachineFailed, StorageError
 from paxos_rsm.machines.base import SimpleMachine
+from paxos_rsm.machines.slices import SnapshotAbandoned
 
 _SIMPLE_METHODS = {"snapshot": "dump", "restore": "load"}
 """The method that the author of a SimpleMachine writes, by the method that calls it."""
@@ -28,7 +29,7 @@ def calling(machine: object, method: str, slot: int) -> Iterator[None]:
     """Converts the exceptions of a block that calls ``method``. The server's own errors pass through."""
     try:
         yield
-    except (MachineFailed, InvariantViolation, StorageError, MemoryError):
+    except (MachineFailed, InvariantViolation, StorageError, MemoryError, SnapshotAbandoned):
         raise
     except Exception as error:
         raise MachineFailed(describe_failure(machine, method, slot, error)) from error

@@ -3,11 +3,15 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
+from typing import TypeAlias
 from zlib import crc32
 
 from paxos_rsm.errors import MachineFailed
 
 SLICE_BYTES = 256 * 1024
+
+Wait: TypeAlias = Callable[[], bool]
+"""Waits briefly, on any thread. Returns whether the slices are ready."""
 
 
 def cut(pieces: Iterable[bytes], slice_bytes: int = SLICE_BYTES) -> Iterator[bytes]:
@@ -46,11 +50,17 @@ def preloaded(slices: Iterable[bytes]) -> Iterator[bytes]:
     return (waiting.popleft() for _ in range(len(waiting)))
 
 
+class SnapshotAbandoned(Exception):
+    """The work on a snapshot has failed elsewhere. A new snapshot will do without that help."""
+
+
 class Slices(Iterator[bytes]):
     """The slices of a snapshot. Its view is released at the end, by :meth:`close`, or when this object is deleted."""
 
-    def __init__(self, slices: Iterator[bytes], close: Callable[[], None]) -> None:
+    def __init__(self, slices: Iterator[bytes], close: Callable[[], None], wait: Wait | None = None) -> None:
         """``close`` is called at least once."""
+        self.wait = wait
+        """Set if another process makes the slices. Iterating blocks until this has returned True."""
         self._slices = slices
         self._close = close
 
@@ -68,6 +78,10 @@ class Slices(Iterator[bytes]):
 
     def __del__(self) -> None:
         self._close()
+
+
+def wait_of(slices: Iterable[bytes]) -> Wait | None:
+    return slices.wait if isinstance(slices, Slices) else None
 
 
 class SliceReader:

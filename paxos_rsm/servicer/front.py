@@ -13,7 +13,6 @@ from typing import Any, NoReturn, TypeAlias
 
 import grpc
 
-from paxos_rsm.api.embedded import TIMEOUT_S
 from paxos_rsm.errors import InvalidArgument, RequestTooLarge
 from paxos_rsm.servicer import calls, is_service
 from paxos_rsm.servicer.channel import ForwardedCall, is_async, rpc_error
@@ -50,6 +49,8 @@ def add_service_to_server(
         raise TypeError("grpc.server needs a Client, and grpc.aio.server an AsyncClient or a Server")
     if caller is not None and (iscoroutinefunction(caller) or not callable(caller)):
         raise TypeError("caller must be a plain function. Await anything slow in an interceptor")
+    from paxos_rsm.api.embedded import TIMEOUT_S  # loads the replica, which a ServiceChannel does not need
+
     call_type = ForwardedCall if is_async(client) else _BlockingCall
     unary, stream = (_unary_async, _stream_async) if is_async(client) else (_unary, _stream)
     keys, request_s = calls.logged_keys(service.metadata_keys), getattr(client, "timeout_s", TIMEOUT_S)

@@ -1,6 +1,9 @@
 """A replicated gRPC service in a server."""
 
+import logging
+import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 
 from paxos_rsm.api.embedded_client import EmbeddedClient
 from paxos_rsm.api.figures import MachineFigures
@@ -9,11 +12,13 @@ from paxos_rsm.api.queries import Queries
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.servicer.calls import decode_call
-from paxos_rsm.servicer.machine import ServiceMachine
+from paxos_rsm.servicer.machine import ServiceMachine, member_of
 from paxos_rsm.servicer.port import ServicePort
 from paxos_rsm.servicer.schema import schema_of
 from paxos_rsm.servicer.text import call_text, result_text
 from paxos_rsm.settings.definitions import Tuning
+
+log = logging.getLogger(__name__)
 
 
 class ServiceFigures(MachineFigures):
@@ -29,10 +34,27 @@ class ServiceHosting(Hosting):
     machine: ServiceMachine
     has_port = copies_state = True
     new_form_op = "notice"
+    _may_fork = False
+
+    @property
+    def why_not_to_hash(self) -> str:
+        is_slow = self.machine.dump_in_child is True and type(self.machine).digest is ServiceMachine.digest
+        return "it sets dump_in_child, and the default digest() would block it" if is_slow else ""
+
+    def start_helpers(
+        self, stops: ExitStack, tuning: Tuning, kept: set[int], on_failed: Callable[[Exception], None]
+    ) -> None:
+        self._may_fork = self.machine.dump_in_child is True and sys.platform == "linux"
+        if self._may_fork:
+            from paxos_rsm.servicer.child_dump import ChildDumps
+
+            member_of(self.machine).dump_elsewhere = ChildDumps().start
 
     def open_port(
         self, queries: Queries, client: Callable[[], EmbeddedClient], tuning: Tuning
     ) -> ServicePort:
+        if self.machine.dump_in_child is True and not self._may_fork:
+            log.warning("dump_in_child is not used, because it needs `paxos-rsm server` on Linux")
         return ServicePort(self.machine, queries, client(), tuning)
 
     def figures(self, replica: ReplicaHandle) -> ServiceFigures:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from functools import partial
 from hashlib import blake2b
 from io import BytesIO
+from itertools import chain
 from typing import Any, Self
 from uuid import UUID
 
@@ -22,10 +23,11 @@ from paxos_rsm.machines.base import (
     Position,
     SimpleTimedMachine,
     Timeout,
+    checked_dump,
     require_known_version,
 )
 from paxos_rsm.machines.internal import NEW_TERMS, PausingStateMachine
-from paxos_rsm.machines.slices import cut
+from paxos_rsm.machines.slices import Slices, cut
 from paxos_rsm.machines.version_floor import NO_FORMS
 from paxos_rsm.servicer import calls
 from paxos_rsm.servicer.calls import NO_ANSWER, decode_call, failure, success
@@ -75,6 +77,10 @@ class _MemberState:
     """Whether ``time_ms`` was read since the latest query began."""
     clock: Callable[[], float] = float
     """Times the runs of streams, in seconds. It stands still without a server, so that simulations are repeatable."""
+    is_memory_short: bool = False
+    """Set while the port runs a stream whose page must be small."""
+    dump_elsewhere: Callable[[Callable[[], bytes]], Slices | None] = lambda _dump: None
+    """Starts ``dump`` in a child process, if the class and the server allow that."""
     timed_out_at: Position | None = None
     earlier_timeouts: int = 0
     """The position of the latest frame with timeouts, and the number of such frames before it at that position."""
@@ -111,6 +117,11 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
     """
     idempotency_bytes: int = 128 << 20
     """Maximum bytes of those results. A change of either limit begins with the next ``code_version``."""
+    dump_in_child: bool = False
+    """Lets ``paxos-rsm server`` on Linux run ``dump`` in a forked process, so that a large state blocks no snapshot.
+
+    The whole state must be in the memory of the process. The member then needs memory for a second copy of it.
+    """
     retired_names: Collection[str] = ()
     """Methods, fields and enum values to remove, such as ``bank.Account.note``. Raise ``code_version`` with them.
 
@@ -198,9 +209,13 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         call = decode_call(request)
         own = self.__schema.served.get(call.path)
         if own is not None and own.is_stream:
-            is_first, run = not call.seen, StreamRun(call, self.__member.clock)
+            member = self.__member
+            is_first, run = (
+                not call.seen,
+                StreamRun(call, member.clock, is_memory_short=member.is_memory_short),
+            )
             page = run.page(self.__answer(call, own, run))
-            self.__member.has_read_time &= is_first  # or watches would keep waking each other with new times
+            member.has_read_time &= is_first  # or watches would keep waking each other with new times
             return page
         if call.path in self.__schema.refused_paths:
             return failure(StatusCode.UNIMPLEMENTED, calls.NO_STREAMS)
@@ -348,14 +363,21 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         return () if self.awaits_own_version else run_as((self, None), super().take_timers)
 
     def snapshot(self) -> Iterator[bytes]:
-        head = ServiceSnapshot(
-            cluster_version=self.cluster_version,
-            time_ms=self.time_ms,
-            terms=self.__terms.encoded if self.__terms else b"",
-            receipts=self.__receipts,
-        ).SerializeToString()
-        dump = run_as((self, None), self.dump) if self.__old_dump is None else self.__old_dump
-        return cut([MAGIC, len(head).to_bytes(LENGTH_BYTES), head, dump])
+        child = self.__member.dump_elsewhere(self.__dump)
+        if child is None:
+            return cut(chain(self.__head(), [self.__dump()]))
+        return Slices(cut(chain(self.__head(), child)), child.close, child.wait)
+
+    def __head(self) -> Iterator[bytes]:
+        """Captures what precedes the dump in a snapshot. Protobuf merges the receipts' messages with the first."""
+        terms = self.__terms.encoded if self.__terms else b""
+        head = ServiceSnapshot(cluster_version=self.cluster_version, time_ms=self.time_ms, terms=terms)
+        size_bytes, receipts = self.__receipts.encoded()
+        length = (head.ByteSize() + size_bytes).to_bytes(LENGTH_BYTES)
+        return chain([MAGIC, length, head.SerializeToString()], receipts)
+
+    def __dump(self) -> bytes:
+        return checked_dump(run_as((self, None), self.dump)) if self.__old_dump is None else self.__old_dump
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         data = BytesIO(b"".join(chunks))
@@ -373,6 +395,12 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
     def digest(self) -> bytes:
         """Returns a 16-byte hash of :meth:`dump`, the time, the terms and the results of keyed calls."""
         digest = blake2b(digest_size=16)
-        for piece in self.snapshot():  # joining them would copy the dump
+        for piece in chain(self.__head(), [self.__dump()]):
             digest.update(piece)
         return digest.digest()
+
+
+def member_of(machine: ServiceMachine) -> _MemberState:
+    """Lets a server adjust its machine. A method would take another name from the user's class."""
+    member: _MemberState = vars(machine)["_ServiceMachine__member"]
+    return member

@@ -19,10 +19,12 @@ from paxos_rsm.api.embedded_client import STEP_S, STOPPED, EmbeddedClient
 from paxos_rsm.api.hosting import MachinePort
 from paxos_rsm.api.methods import Methods, status_of_error
 from paxos_rsm.api.queries import UNCONFIRMED, PendingQuery, Queries
+from paxos_rsm.api.stream_lanes import StreamLane
 from paxos_rsm.servicer import calls
 from paxos_rsm.servicer.counts import MethodCounts
-from paxos_rsm.servicer.machine import ServiceMachine
+from paxos_rsm.servicer.machine import ServiceMachine, member_of
 from paxos_rsm.servicer.schema import schema_of
+from paxos_rsm.servicer.streams import WAS_FULL
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.tls.tls import common_name
 from paxos_rsm.wire.codes import StatusCode, StatusError
@@ -72,6 +74,7 @@ class ServicePort(MachinePort):
             for path, method in self.schema.served.items()
         }
         queries.counts = MethodCounts(self._served)
+        queries.lane_of = _lane_of
 
     def methods(self, built_in: Methods) -> Methods:
         """Returns the machine's methods. Raises ConfigError if one of its services is among the ``built_in`` ones."""
@@ -98,6 +101,15 @@ class ServicePort(MachinePort):
             call.fail(StatusCode.RESOURCE_EXHAUSTED, BUSY)
         else:
             _PortCommand(self, call, encoded, has_key=calls.has_key(metadata)).send()
+
+    def query(self, request: bytes, call: ServerCall) -> Any:
+        """Executes a query. While memory is short, a stream gets small pages, so that no slow reader must be ended."""
+        member, budget = member_of(self.machine), call.calls.budget
+        member.is_memory_short = budget is not None and budget.answers.is_filling
+        try:
+            return self.queries.execute(self.queries.replica.state.query, request, None)
+        finally:
+            member.is_memory_short = False
 
     def may_execute(self, call: ServerCall, resume: Callable[[], None]) -> bool:
         """Reserves memory for the expected response. If there is none, returns False, and calls ``resume`` later."""
@@ -136,6 +148,13 @@ class ServicePort(MachinePort):
             call.on_drained = following.follow
         else:
             following.follow()
+
+
+def _lane_of(query: bytes) -> StreamLane | None:
+    seen = calls.decode_call(query).seen
+    if not seen:
+        return StreamLane.FIRST_RUN
+    return StreamLane.LONG_LIST if seen[-1] == WAS_FULL else None
 
 
 def _name_in(certificate: Mapping[str, Any]) -> str:
@@ -199,8 +218,8 @@ class _PortQuery(PendingQuery):
     """A query until its answer or page, or until another instance takes over after WAIT_S. Implements Expiring."""
 
     def __init__(self, port: ServicePort, call: ServerCall, request: bytes) -> None:
-        super().__init__(port.queries, serializable=False, wait_s=calls.WAIT_S)
-        self._port, self._call, self._request = port, call, request
+        super().__init__(port.queries, request, serializable=False, wait_s=calls.WAIT_S)
+        self._port, self._call = port, call
         self.is_paced = call.path not in port.schema.methods  # a stream
 
     def start(self) -> None:
@@ -243,7 +262,7 @@ class _PortQuery(PendingQuery):
         if not port.may_execute(call, self._due):
             return
         try:
-            result = queries.execute(queries.replica.state.query, self._request, None)
+            result = port.query(self._request, call)
             has_old_time = queries.waiting.time.was_old()
         except (errors.Unavailable, errors.MachineFailed) as error:
             if self._is_woken and isinstance(error, errors.Unavailable):  # a snapshot replaces the state

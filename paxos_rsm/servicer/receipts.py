@@ -1,15 +1,16 @@
 """The results of calls with an idempotency key. They are replicated state, so a retry finds them at any member."""
 
 import logging
-from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from struct import Struct
 from zlib import crc32
 
-from paxos_rsm._proto.servicer_pb2 import ServiceCall
+from paxos_rsm._proto.servicer_pb2 import ServiceCall, ServiceSnapshot
 from paxos_rsm.servicer.calls import FULL, IDEMPOTENCY_KEY, failure
 from paxos_rsm.servicer.terms import Terms
+from paxos_rsm.util.varint import length_prefix
 from paxos_rsm.wire.codes import StatusCode
 
 log = logging.getLogger("paxos_rsm.services.servicer.receipts")  # operators filter by this name
@@ -19,6 +20,8 @@ WARN_USAGE, RECOVERED_USAGE = 0.8, 0.7
 FILLS_UP = (
     "idempotency keys fill over 80% of idempotency_bytes. At 100%, new keys fail. Raise it, and code_version"
 )
+BATCH, BATCH_BYTES_MAX = 256, 1 << 20
+"""Number of receipts that are encoded at once. If they have more bytes than this, each is encoded alone."""
 
 # The following constants are part of the format.
 ID_BYTES = 16
@@ -29,6 +32,12 @@ OVERHEAD_BYTES = 200
 KEPT_SHARE = 4
 """The newest 1/KEPT_SHARE of ``idempotency_bytes`` stays at any age, because the logged time may jump."""
 REUSED = failure(StatusCode.INVALID_ARGUMENT, "not executed: another request has used this idempotency key")
+
+
+def _batches(receipts: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    for start in range(0, len(receipts), BATCH):
+        batch = receipts[start : start + BATCH]
+        yield from [batch] if sum(map(len, batch)) <= BATCH_BYTES_MAX else zip(batch)
 
 
 class Receipts:
@@ -45,6 +54,15 @@ class Receipts:
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._by_id.values())
+
+    def encoded(self) -> tuple[int, Iterator[bytes]]:
+        """Returns the size of the present receipts as fields of a ServiceSnapshot, and those fields in batches."""
+        receipts = list(
+            dict.values(self._by_id)
+        )  # much faster, and in the same order, because none is ever moved
+        field, sizes = ServiceSnapshot.RECEIPTS_FIELD_NUMBER, Counter(map(len, receipts))
+        size_bytes = sum(count * (len(length_prefix(field, size)) + size) for size, count in sizes.items())
+        return size_bytes, (ServiceSnapshot(receipts=each).SerializeToString() for each in _batches(receipts))
 
     def once(
         self, call: ServiceCall, request: bytes, time_ms: int, terms: Terms, execute: Callable[[], bytes]

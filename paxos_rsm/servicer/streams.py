@@ -20,6 +20,10 @@ from paxos_rsm.wire.codes import StatusCode
 
 FULL_STEPS, FULL_BYTES, FULL_S = 1_000, 1 << 20, 0.01
 """A run ends at a checkpoint after this many responses or checkpoints, bytes, or seconds since its first checkpoint."""
+SHORT_BYTES = 32 << 10
+"""Replaces FULL_BYTES while memory is short. Small pages at all times would repeat a method's slow start."""
+WAS_FULL = b""
+"""Ends ``seen`` after a run that was cut short. It equals no hash, so release 0.9.0 ignores it."""
 RESPONSES_MAX, BYTES_MAX, RUN_S_MAX = 10_000, 4 << 20, 1.0
 """Limits of a run, which blocks its member. A run above them goes back to its last checkpoint, or fails."""
 TOO_LONG = "this stream exceeds 10,000 responses, 4 MiB or 1 s between two calls of context.checkpoint"
@@ -29,13 +33,16 @@ BAD_CURSOR = "a cursor must be JSON, or a tuple of JSON values. Use only string 
 class StreamRun(ServiceContext):
     """The ``context`` of one run of a generator. It collects the responses, and makes the page."""
 
-    def __init__(self, call: ServiceCall, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, call: ServiceCall, clock: Callable[[], float], *, is_memory_short: bool = False
+    ) -> None:
         super().__init__(call.metadata)
         self._call, self._clock, self._began = call, clock, clock()
         self._first_cursor = self._last_cursor = call.cursor or _encode_cursor(None)
         """The cursors at the start of this run and at its last checkpoint, encoded."""
         self.cursor = _decode_cursor(self._first_cursor)
-        self._full_at = 0.0
+        self._full_at, self._was_full = 0.0, False
+        self._enough_bytes = SHORT_BYTES if is_memory_short else FULL_BYTES
         self._responses: list[bytes] = []
         self._size_bytes = self._checkpoints = self._responses_at_checkpoint = 0
 
@@ -48,8 +55,8 @@ class StreamRun(ServiceContext):
         self._checkpoints += 1
         self._responses_at_checkpoint = len(self._responses)
         is_full = max(self._checkpoints, len(self._responses)) >= FULL_STEPS or self._size_bytes >= FULL_BYTES
-        if self._has_advanced() and (is_full or self._clock() >= self._full_at):
-            self.retry_on_change()
+        if is_full or self._size_bytes >= self._enough_bytes or self._clock() >= self._full_at:
+            self._continue_later()
         if is_full:  # the next run would be the same
             self._responses.clear()
             raise ContextMisused("this stream does not advance. Let the method start at context.cursor")
@@ -76,16 +83,22 @@ class StreamRun(ServiceContext):
             call.cursor = self._last_cursor
             # After a step forward, most watches have nothing more. That run needs no page either.
             call.seen[:] = [digest, self._digest(b"")] if self._has_advanced() else [digest]
+            call.seen.extend([WAS_FULL] * self._was_full)
             page.next_query = call.SerializeToString()
         return page.SerializeToString() + result  # protobuf merges concatenated messages
 
     def _has_advanced(self) -> bool:
         return self._last_cursor != self._first_cursor
 
+    def _continue_later(self) -> None:
+        """Ends this run, unless the next one would be the same."""
+        if self._has_advanced():
+            self._was_full = True
+            self.retry_on_change()
+
     def _end_at_checkpoint(self) -> NoReturn:
         del self._responses[self._responses_at_checkpoint :]
-        if self._has_advanced():
-            self.retry_on_change()
+        self._continue_later()
         self.abort(StatusCode.RESOURCE_EXHAUSTED, TOO_LONG)
 
     def _digest(self, responses: bytes) -> bytes:

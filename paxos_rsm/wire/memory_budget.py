@@ -188,6 +188,11 @@ class MemoryPool:
         """All counted bytes: reserved, unreserved, and those that the waiters already hold."""
         return self.large_bytes + self.small_bytes + self.waiting_bytes
 
+    @property
+    def is_filling(self) -> bool:
+        """Whether the pool has more than slow clients may keep."""
+        return self.size_bytes > self._bytes_max // SPARED_SHARE
+
     def by_client(self) -> Counter[str]:
         """Returns the bytes of each client."""
         sizes: Counter[str] = Counter()

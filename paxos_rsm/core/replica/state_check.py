@@ -45,6 +45,7 @@ class StateCheck:
     ) -> None:
         self._node, self._machine, self._peers, self._clock = node, machine, peers, clock
         self._code, self._limit_s = settings.code, settings.hash_ms_max / 1000
+        self._excuse = settings.excuse
         self._period_s = settings.mark_ticks * clock.tick
         self._report_at = self._mark_at = self._rested_at = inf  # a replay at the start hashes nothing
         self.cost_s = 0.0
@@ -68,7 +69,7 @@ class StateCheck:
     def excuse(self) -> str:
         """Why this member does not take part. Empty if it does."""
         if not self._limit_s:
-            return "--compare-states-ms is 0"
+            return self._excuse
         return f"its state exceeds {TRIAL_BYTES_MAX >> 20} MiB" if self._is_large else self._failure
 
     @property

@@ -156,3 +156,17 @@ def test_a_refused_start_leaves_the_data_usable(new_bank, tmp_path):
     server.environment = right
     cluster.start(timeout_s=TIMEOUT_S)
     assert balance(server) == 1
+
+
+def test_the_earlier_release_starts_after_one_that_cannot_load_the_snapshot(new_bank, tmp_path):
+    cluster = new_bank(1)
+    (server,), earlier = cluster, dict(cluster["n1"].environment)
+    assert deposit(server) == 1
+    assert server.terminate(TIMEOUT_S) == 0
+    server.environment |= release(tmp_path / "bad", VERSION_2 | {"json.loads(state)": "json.loads(state)[7]"})
+    server.start()
+    assert server.wait(TIMEOUT_S) != 0
+    assert "IndexError" in server.log()
+    server.environment = earlier
+    cluster.start(timeout_s=TIMEOUT_S)
+    assert deposit(server) == 2

@@ -220,14 +220,18 @@ class SlowLoop:
         self.now += 2
 
 
-async def test_slow_queries_pause_four_times_as_long_as_they_ran(stage, waiting):
-    """Three queries of 2 s each run from time 100 to 106, so the next round waits 4 * 6 s."""
+@pytest.mark.parametrize(("is_frozen", "work_s"), [(False, 6), (True, 0.75)])
+async def test_slow_queries_pause_four_times_as_long_as_they_ran(
+    stage, waiting, monkeypatch, is_frozen, work_s
+):
+    """Three queries of 2 s each run from time 100 to 106. Without CPU time, each counts as 0.25 s."""
     waiting._loop = loop = SlowLoop()
+    monkeypatch.setattr("paxos_rsm.api.stream_lanes.thread_time", float if is_frozen else loop.time)
     for slot in (1, 2):
         for _ in range(3):
             waiting.add(60, lambda has_changed: loop.repeat_a_query(has_changed))
         bid(stage, slot)
-    assert loop.asked_for == [0, 106 + 4 * 6]
+    assert loop.asked_for == [0, 106 + 4 * work_s]
 
 
 async def test_many_waiting_queries_are_repeated_in_slices(stage, waiting):

@@ -10,6 +10,7 @@ import pytest
 
 from paxos_rsm.grpcio import ServiceChannel
 from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.memory_budget import Allocation
 from paxos_rsm.wire.server_call import ServerCall
 from tests.stage import settle, simulated, staged, until
 from tests.support.feed import READ, Feed, Post, listing, stubs, watching
@@ -94,7 +95,7 @@ async def test_a_client_that_does_not_read_stops_its_runs(read):
         await stream.aclose()
 
 
-async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_the_pass(read, simulated_loop):
+async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_it(read, simulated_loop):
     def slow(feed, context):
         work_s.append(0.1)
         simulated_loop.call_soon(order.append, "other work")
@@ -103,13 +104,36 @@ async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_the_pass(read
 
     work_s, order = [], []
     async with staged(Feed(slow, 2500)) as stage:
-        stage.queries.waiting._loop = loop = Mock(wraps=simulated_loop)
+        stage.queries.waiting._lanes._loop = loop = Mock(wraps=simulated_loop)
         loop.time = lambda: simulated_loop.time() + sum(work_s)  # work takes no simulated time
         loop.call_at = lambda at, wake: simulated_loop.call_at(at - sum(work_s), wake)
         began = simulated_loop.time()
         assert await asyncio.gather(*(length(read(stage)) for _ in range(3))) == [2500] * 3
         assert order == ["run", "other work"] * 9
         assert 6 * 0.4 <= simulated_loop.time() - began <= 9 * 0.4
+
+
+async def test_lists_and_watches_do_not_wait_for_each_others_pauses(read, simulated_loop):
+    async with staged(Feed(count=1)) as stage:
+        waiting, watch = stage.queries.waiting, read(stage)
+        await anext(watch)
+        waiting._lanes._paused_until = simulated_loop.time() + 5
+        await publish(stage)
+        await asyncio.wait_for(anext(watch), 1)
+        await watch.aclose()
+
+        stage.machine.read, stage.machine.count = listing, 2500
+        waiting._lanes._paused_until, waiting._paused_until = 0, simulated_loop.time() + 5
+        assert await asyncio.wait_for(length(read(stage)), 1) == 2500
+
+
+async def test_pages_at_the_port_are_small_while_slow_readers_fill_the_memory():
+    async with staged(Feed(lambda *run: listing(*run, size_bytes=20_000), 100)) as stage:
+        assert (await length(at_port(stage)), stage.machine.runs) == (100, 2)
+        pool = stage.server._services.grpc.calls.budget.answers
+        Allocation(pool, "slow readers", pytest.fail).count_as_reserved(pool._bytes_max // 4)
+        assert (await length(at_port(stage)), stage.machine.runs) == (100, 2 + 51)
+        assert (await length(through_server(stage)), stage.machine.runs) == (100, 2 + 51 + 2)
 
 
 async def test_an_exception_that_escapes_from_one_run_stops_no_other_stream(simulated_loop):

@@ -1,0 +1,121 @@
+"""A dump in a forked child has the state of its fork, or is abandoned."""
+
+import logging
+import os
+import signal
+import sys
+import threading
+from itertools import repeat
+
+import pytest
+
+from paxos_rsm.machines.slices import SLICE_BYTES, SnapshotAbandoned
+from paxos_rsm.servicer.machine import member_of
+from paxos_rsm.util.os.resources import descriptors
+from tests.support.till import Till, add, noticed, restored
+
+if sys.platform != "linux":
+    pytest.skip("only Linux dumps in a child", allow_module_level=True)
+
+from paxos_rsm.servicer import child_dump
+
+pytestmark = pytest.mark.filterwarnings("error")
+
+
+@pytest.fixture
+def children(monkeypatch):
+    """The IDs of the children. Afterwards, none is left, nor any of their descriptors."""
+
+    def fork():
+        pids.append(real_fork())
+        return pids[-1]
+
+    pids, real_fork, before = [], os.fork, descriptors()
+    monkeypatch.setattr(os, "fork", fork)
+    yield pids
+    assert not [pid for pid in pids if os.path.exists(f"/proc/{pid}")]
+    assert descriptors() <= before
+    assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
+
+
+def hang():
+    threading.Event().wait()
+
+
+def test_a_snapshot_has_the_bytes_of_its_time_and_a_digest_needs_no_child(children):
+    till = noticed(Till())
+    add(till, 5, key="k")
+    before, digest = b"".join(till.snapshot()), till.digest()
+    member_of(till).dump_elsewhere = child_dump.ChildDumps().start
+    slices = till.snapshot()
+    assert till.digest() == digest
+    add(till, 7, key="later")
+    assert (b"".join(slices), len(children)) == (before, 1)
+    assert restored(Till(), till).digest() == till.digest()
+
+
+@pytest.mark.parametrize("size", [0, 1, SLICE_BYTES, 3 * SLICE_BYTES + 1])
+def test_a_dump_of_any_size(children, size):
+    data = os.urandom(size)
+    assert b"".join(child_dump.ChildDumps().start(lambda: data)) == data
+
+
+def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd):
+    def dump():
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            os.kill(os.getpid(), number)
+        sys.stderr.write("dumping\n")
+        logging.getLogger("user").error("dumping")
+        return b"state"
+
+    thread = threading.Thread(target=(may_end := threading.Event()).wait)
+    thread.start()
+    try:
+        assert list(child_dump.ChildDumps().start(dump)) == [b"state"]
+    finally:
+        may_end.set()
+        thread.join()
+    assert capfd.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("dump", "word"),
+    [
+        (lambda file: 1 // 0, "ZeroDivisionError"),
+        (lambda file: sys.exit(0), "SystemExit"),
+        (lambda file: os._exit(0), "status"),
+        (lambda file: bytes(1 << 62), "MemoryError"),
+        (lambda file: os.kill(os.getpid(), signal.SIGKILL), "-9"),
+        (lambda file: file.read(), "Bad file descriptor"),
+        (lambda file: open(file.name, "rb").read(), "open files"),  # noqa: SIM115
+    ],
+)
+def test_after_a_failure_the_member_dumps_by_itself(children, caplog, dump, word):
+    dumps = child_dump.ChildDumps()
+    with open(__file__, "rb") as file, pytest.raises(SnapshotAbandoned):
+        list(slices := dumps.start(lambda: dump(file)))
+    slices.close()
+    assert word in caplog.records[-1].args[0]
+    assert dumps.start(bytes) is None
+
+
+def test_a_hung_child_is_ended(children, caplog, monkeypatch):
+    slices = child_dump.ChildDumps().start(hang)
+    assert not slices.wait()
+    monkeypatch.setattr(child_dump.time, "monotonic", lambda: float("inf"))
+    with pytest.raises(SnapshotAbandoned):
+        next(slices)
+    slices.close()
+    assert "not finished" in caplog.text
+
+
+def test_closing_ends_a_child_and_is_no_failure(children):
+    dumps = child_dump.ChildDumps()
+    dumps.start(hang).close()
+    assert list(dumps.start(lambda: b"state")) == [b"state"]
+
+
+def test_a_fork_that_fails(children, caplog, monkeypatch):
+    monkeypatch.setattr(os, "fork", map(os.close, repeat(-1)).__next__)
+    assert child_dump.ChildDumps().start(bytes) is None
+    assert "cannot fork" in caplog.text
