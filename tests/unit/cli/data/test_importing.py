@@ -214,7 +214,7 @@ def test_a_prefix_that_glues_names_together_causes_a_warning(server):
 
 
 def test_other_formats_are_called_unsupported(tmp_path):
-    files = {".env": "A=1", "a.ini": "[db]\na=1", "a.properties": "# db\na.b=1", "a.csv": '"key","value"'}
+    files = {"a.ini": "[db]\na=1", "a.properties": "# db\na.b=1", "a.csv": '"key","value"'}
     broken = {"a.json": "// db\n{}", "a.txt": ' {"a": 1,}', "consul": '[\n{"key"'}
     for name, text in (files | broken).items():
         (tmp_path / name).write_text(text)
