@@ -5,8 +5,10 @@ import gc
 import logging
 import sys
 import time
+from contextlib import suppress
 
 from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.errors import PaxosRsmError
 
 log = logging.getLogger(__name__)
 
@@ -19,8 +21,8 @@ GARBAGE_SHARE = 0.1
 """Share of the allocations that a collection must free to show that the machine makes cycles."""
 WARN_MS = 100
 LONG_COLLECTION = (
-    "freeing reference cycles has blocked this server. In the state, let children point to their parents with weakref, "
-    "or by a key (docs/build/large-states.md#reference-cycles)"
+    "a garbage collection has blocked this server. If objects in the state point to their parents, use weakref or a "
+    "key instead (docs/build/large-states.md#reference-cycles)"
 )
 
 
@@ -28,35 +30,44 @@ class CycleCollector:
     """Runs a full collection when the number of allocations has doubled.
 
     A collection blocks the server, for a time in proportion to its heap. So a large heap also needs a sign of garbage:
-    the last collection has found some, or the heap has doubled while the snapshots have not grown.
+    the last collection has found some, or a new snapshot shows that the state has not grown with the heap.
     """
 
     def __init__(self, replica: ReplicaHandle) -> None:
         """Collects at once, before the server reports that it is ready."""
-        self._replica, status = replica, replica.status()
-        self._slot, self._makes_cycles = status.snapshot_slot, False
-        self._blocks, self._state_bytes = 0, status.snapshot_bytes
-        """The allocations that count as in use, and the size of the newest snapshot when they were counted."""
+        self._replica, self._makes_cycles = replica, False
+        self._blocks, self._state_bytes = 0, replica.status().snapshot_bytes
+        """The allocations that count as in use, and the size of the state when they were counted."""
         self._collect()
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_S)
-            self.check()
+            await self.check()
 
-    def check(self) -> None:
-        blocks, status = sys.getallocatedblocks(), self._replica.status()
-        has_new_snapshot, self._slot = status.snapshot_slot != self._slot, status.snapshot_slot
-        is_in_doubt = blocks > SMALL_BLOCKS and not self._makes_cycles
-        if blocks <= 2 * self._blocks or (is_in_doubt and not has_new_snapshot):
+    async def check(self) -> None:
+        if (blocks := sys.getallocatedblocks()) <= 2 * self._blocks:
             return
-        has_grown = status.snapshot_bytes > STATE_GROWTH * self._state_bytes
-        self._blocks, self._state_bytes = blocks, status.snapshot_bytes
-        if is_in_doubt and has_grown:
-            return
-        began_at = time.monotonic()
+        if self._makes_cycles or blocks < SMALL_BLOCKS:
+            self._collect_and_warn()
+            if not self._makes_cycles and 2 * self._blocks >= SMALL_BLOCKS:
+                await self._has_state_grown()  # the next doubling needs this size
+        elif await self._has_state_grown():
+            self._blocks = blocks
+        else:
+            self._collect_and_warn()
+
+    async def _has_state_grown(self) -> bool:
+        """Measures the state by a snapshot. The next regular one could come after gigabytes of garbage."""
+        with suppress(PaxosRsmError):
+            await self._replica.admin.take_snapshot()
+        before, self._state_bytes = self._state_bytes, self._replica.status().snapshot_bytes
+        return self._state_bytes > STATE_GROWTH * before
+
+    def _collect_and_warn(self) -> None:
+        began_at, is_large = time.monotonic(), sys.getallocatedblocks() >= SMALL_BLOCKS
         self._collect()
-        if (ms := round(1000 * (time.monotonic() - began_at))) > WARN_MS and self._makes_cycles:
+        if (ms := round(1000 * (time.monotonic() - began_at))) > WARN_MS and (self._makes_cycles or is_large):
             log.warning(LONG_COLLECTION, extra={"ms": ms})
 
     def _collect(self) -> None:

@@ -31,8 +31,8 @@ from paxos_rsm.util.os.resources import descriptors
 
 log = logging.getLogger(__name__)
 
-LIMIT_S = 600
-"""Seconds after which a child counts as hung."""
+LIMIT_S, IDLE_S = 600, 30
+"""Seconds after which a child counts as hung: in total, and without using CPU time, as when it waits for a lock."""
 WAIT_MS = 20
 """Maximum milliseconds for which one wait occupies its thread."""
 PR_SET_PDEATHSIG = 1
@@ -56,6 +56,8 @@ class ChildDumps:
 
     def start(self, dump: Callable[[], bytes]) -> Slices | None:
         """Returns the slices of a dump of the present state. None: the caller must dump the state itself."""
+        if not self._has_failed and signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
+            self._fail("this process ignores SIGCHLD, so it cannot wait for a child")
         if not self._has_failed:
             try:
                 child = _DumpingChild(dump, self._fail)
@@ -75,6 +77,8 @@ class _DumpingChild:
 
     def __init__(self, dump: Callable[[], bytes], on_failed: Callable[[str], None]) -> None:
         self._on_failed, self._ends_at = on_failed, time.monotonic() + LIMIT_S
+        self._cpu_times: list[str] = []
+        self._ran_at = time.monotonic()
         with ExitStack() as files, ExitStack() as forking:
             # Unlike a pipe, a file in memory lets the child end at once, which frees its copy of the state.
             self._file = files.enter_context(open(os.memfd_create("dump"), "w+b"))
@@ -116,7 +120,17 @@ class _DumpingChild:
         """Waits briefly. Returns whether the child has ended, or must be ended. Any thread may call this."""
         poll = select.poll()
         poll.register(self._reason, select.POLLIN)
-        return bool(poll.poll(WAIT_MS)) or time.monotonic() > self._ends_at
+        return bool(poll.poll(WAIT_MS)) or self._hangs()
+
+    def _hangs(self) -> bool:
+        now = time.monotonic()
+        with suppress(OSError):  # fields 14 and 15 of proc_pid_stat(5)
+            if (
+                cpu_times := Path(f"/proc/{self._pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+            ) == self._cpu_times:
+                return now > min(self._ends_at, self._ran_at + IDLE_S)
+            self._cpu_times, self._ran_at = cpu_times, now
+        return now > self._ends_at
 
     def slices(self) -> Iterator[bytes]:
         """Yields the dump, after waiting for it. Raises SnapshotAbandoned if the child has failed."""
@@ -126,7 +140,7 @@ class _DumpingChild:
         try:
             reason = os.read(self._reason, REASON_BYTES_MAX).decode(errors="replace")
         except BlockingIOError:
-            reason = f"the child has not finished within {LIMIT_S} s"
+            reason = f"the child was idle for {IDLE_S} s, or has not finished within {LIMIT_S} s"
         if (code := self._end()) != DUMPED or reason:
             self._on_failed(
                 reason or f"the child has ended with the status {code}. -9 often means a lack of memory"

@@ -14,54 +14,60 @@ MILLION = 1_000_000
 class Heap:
     """A simulated heap, in millions of allocations. A collection takes 0.1 s for each."""
 
-    def __init__(self, monkeypatch, live, snapshot_bytes=0):
-        self.live, self.garbage, self.now, self.collected_at = live, 0, 0, []
-        self.status = SimpleNamespace(snapshot_slot=0, snapshot_bytes=snapshot_bytes)
+    def __init__(self, monkeypatch, live, *, is_loaded=False):
+        self.live, self.garbage, self.now, self.collected_at, self.snapshots = live, 0, 0, [], 0
+        self.status = SimpleNamespace(snapshot_bytes=20 * live * MILLION * is_loaded)
         blocks = SimpleNamespace(getallocatedblocks=lambda: (self.live + self.garbage) * MILLION)
         monkeypatch.setattr(cycles, "sys", blocks)
         monkeypatch.setattr(cycles, "gc", SimpleNamespace(freeze=int, unfreeze=int, collect=self._collect))
         monkeypatch.setattr(cycles, "time", SimpleNamespace(monotonic=lambda: self.now))
-        self._collector = cycles.CycleCollector(SimpleNamespace(status=lambda: self.status))
+        self._collector = cycles.CycleCollector(SimpleNamespace(status=lambda: self.status, admin=self))
         self.collected_at.clear()
 
     def _collect(self):
         self.collected_at.append(self.live + self.garbage)
         self.now, self.garbage = self.now + self.collected_at[-1] / 10, 0
 
-    def grow(self, steps, *, live=0.0, garbage=0.0, snapshot_every=0):
-        for step in range(1, steps + 1):
+    async def take_snapshot(self):
+        self.snapshots, self.status.snapshot_bytes = self.snapshots + 1, 20 * self.live * MILLION
+
+    async def grow(self, steps, *, live=0.0, garbage=0.0):
+        for _ in range(steps):
             self.live, self.garbage = self.live + live, self.garbage + garbage
-            if snapshot_every and step % snapshot_every == 0:
-                self.status.snapshot_slot += 1
-                self.status.snapshot_bytes = 20 * self.live * MILLION
-            self._collector.check()
+            await self._collector.check()
 
 
-@pytest.mark.parametrize("snapshot_every", [0, 1, 7, 100])
-def test_a_large_state_without_cycles_is_never_collected(monkeypatch, caplog, snapshot_every):
+async def test_a_large_state_without_cycles_is_never_collected(monkeypatch, caplog):
     heap = Heap(monkeypatch, 0.25)
-    heap.grow(1000, live=0.125, snapshot_every=snapshot_every)
-    heap.grow(100, snapshot_every=snapshot_every)
-    assert max(heap.collected_at) < 3
-    assert not caplog.text
+    await heap.grow(1000, live=0.125)
+    await heap.grow(100)
+    assert (max(heap.collected_at), heap.snapshots, caplog.text) == (2.875, 6, "")
 
 
-def test_garbage_never_exceeds_the_state_for_long_and_a_long_collection_warns(monkeypatch, caplog):
+async def test_a_small_heap_needs_no_snapshot_and_a_long_collection_warns(monkeypatch, caplog):
     heap = Heap(monkeypatch, 0.25)
-    heap.grow(100, garbage=0.125)
+    await heap.grow(100, garbage=0.125)
     assert (set(heap.collected_at), caplog.text) == ({0.625}, "")
-    heap.grow(400, live=0.125, garbage=0.125)
-    assert heap.garbage <= heap.live
+    await heap.grow(400, live=0.125, garbage=0.125)
+    assert (heap.garbage <= heap.live, heap.snapshots) == (True, 0)
     assert "weakref" in caplog.text
 
 
-def test_a_large_heap_is_collected_once_a_snapshot_shows_that_the_state_has_not_grown(monkeypatch):
-    heap = Heap(monkeypatch, 10, snapshot_bytes=200 * MILLION)
-    heap.grow(20, garbage=1)
-    assert heap.collected_at == []
-    heap.grow(1, snapshot_every=1)
-    heap.grow(22, garbage=1)
-    assert heap.collected_at == [30, 21, 21]
+@pytest.mark.parametrize("steps", range(0, 200, 7))
+async def test_a_state_that_fills_first_and_then_makes_garbage_stays_within_three_times_its_size(
+    monkeypatch, steps
+):
+    heap = Heap(monkeypatch, 0.25)
+    await heap.grow(steps, live=0.125)
+    await heap.grow(1000, garbage=0.125)
+    assert heap.garbage <= heap.live + 0.125
+    assert max(heap.collected_at) <= 3 * heap.live
+
+
+async def test_after_a_restart_one_snapshot_shows_the_garbage(monkeypatch):
+    heap = Heap(monkeypatch, 10, is_loaded=True)
+    await heap.grow(33, garbage=1)
+    assert (heap.collected_at, heap.snapshots) == ([21, 21, 21], 1)
 
 
 def test_cycles_of_the_loaded_state_are_freed_too():

@@ -5,7 +5,9 @@ import os
 import signal
 import sys
 import threading
-from itertools import repeat
+import time
+from itertools import count, repeat
+from types import SimpleNamespace
 
 import pytest
 
@@ -99,10 +101,17 @@ def test_after_a_failure_the_member_dumps_by_itself(children, caplog, dump, word
     assert dumps.start(bytes) is None
 
 
-def test_a_hung_child_is_ended(children, caplog, monkeypatch):
-    slices = child_dump.ChildDumps().start(hang)
+def spin():
+    while True:
+        pass
+
+
+@pytest.mark.parametrize(("dump", "seconds"), [(hang, child_dump.IDLE_S), (spin, child_dump.LIMIT_S)])
+def test_a_hung_child_is_ended(children, caplog, monkeypatch, dump, seconds):
+    slices = child_dump.ChildDumps().start(dump)
     assert not slices.wait()
-    monkeypatch.setattr(child_dump.time, "monotonic", lambda: float("inf"))
+    clock = count(time.monotonic(), seconds + 1)
+    monkeypatch.setattr(child_dump, "time", SimpleNamespace(monotonic=lambda: next(clock)))
     with pytest.raises(SnapshotAbandoned):
         next(slices)
     slices.close()
@@ -113,6 +122,12 @@ def test_closing_ends_a_child_and_is_no_failure(children):
     dumps = child_dump.ChildDumps()
     dumps.start(hang).close()
     assert list(dumps.start(lambda: b"state")) == [b"state"]
+
+
+def test_no_child_starts_if_its_exit_code_would_be_lost(children, caplog, monkeypatch):
+    monkeypatch.setattr(signal, "getsignal", lambda _: signal.SIG_IGN)
+    assert (child_dump.ChildDumps().start(bytes), children) == (None, [])
+    assert "SIGCHLD" in caplog.text
 
 
 def test_a_fork_that_fails(children, caplog, monkeypatch):
