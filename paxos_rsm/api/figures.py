@@ -1,7 +1,7 @@
 """What the metrics and the overview report about a state machine, beyond its log and its store."""
 
 from collections.abc import Mapping
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from paxos_rsm.util.histogram import Histogram
 
@@ -14,12 +14,24 @@ class ObjectCalls(Protocol):
     timer_failures: int
 
 
+class CommandExceptions(NamedTuple):
+    """The uncaught exceptions in one method of a service."""
+
+    total: int = 0
+    latest_ms: int = 0
+    """The logged time, so that a replay at a restart does not make an old exception look new."""
+
+
 class MachineFigures:
     """The figures of a machine that has none. Services and objects override theirs."""
 
     def idempotency_usage(self) -> float | None:
         """Returns the used share of a service's table of idempotency keys."""
         return None
+
+    def exceptions(self) -> Mapping[str, CommandExceptions]:
+        """Returns those of a service's commands, by path."""
+        return {}
 
     def call_counts(self) -> Mapping[str, ObjectCalls]:
         """Returns the counts of each object, also of those without calls."""

@@ -136,6 +136,10 @@ class Hosting:
         """Names the method that a logged command calls. Empty if it calls none."""
         return ""
 
+    def caller_in(self, command: bytes) -> str:
+        """Names the caller of such a method. Empty if it is anonymous."""
+        return ""
+
     def split_txn(self, command: bytes) -> tuple[bytes, Sequence[bytes]] | None:
         """Returns the store's part and the calls of a transaction that has calls. None for other commands."""
         return None

@@ -97,7 +97,7 @@ class BatchSummarizer:
         """Summarizes a call of an object or a service. Of any other command, it reveals only the size."""
         await self._pause_if_due()
         if method := self._hosting.method_in(data):
-            return LoggedCommand(op="call", subject=method)
+            return LoggedCommand(op="call", subject=method, caller=self._hosting.caller_in(data))
         return LoggedCommand(op="command", size_bytes=len(data))
 
     async def _store_command(self, data: bytes) -> LoggedCommand | None:

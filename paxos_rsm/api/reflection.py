@@ -38,7 +38,10 @@ def _v1alpha_pool() -> DescriptorPool:
 
 
 class ReflectionService:
-    """Describes ``services``, given by their full names. With ``files``, it hides the other protos of the process."""
+    """Describes ``services``, given by their full names.
+
+    With ``files``, it hides the other protos of the process, except the error details of ``google.rpc``.
+    """
 
     def __init__(self, services: Iterable[str], files: Container[str] | None = None) -> None:
         self._files = files
@@ -80,7 +83,8 @@ class ReflectionService:
                 file = find(pool, name)
             except KeyError:
                 continue
-            if self._files is not None and pool is Default() and file.name not in self._files:
+            is_shown = self._files is None or file.name in self._files or file.package == "google.rpc"
+            if pool is Default() and not is_shown:
                 continue
             files = [each.serialized_pb for each in reversed(imports_first([file]))]
             response.file_descriptor_response.file_descriptor_proto.extend(files)

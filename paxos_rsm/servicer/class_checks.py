@@ -4,6 +4,7 @@ from functools import singledispatchmethod
 from inspect import getattr_static, isasyncgenfunction, iscoroutinefunction
 from typing import Any
 
+from paxos_rsm.machines.base import check_on_deadline
 from paxos_rsm.servicer.schema import schema_of
 
 RESERVED_NAMES = frozenset(
@@ -45,6 +46,7 @@ def check_class(cls: Any, machine: type) -> None:
     for name, code in [(each.name, each.code_in(cls)) for each in methods] + hooks:
         if iscoroutinefunction(code) or isasyncgenfunction(code):
             raise TypeError(f"{name} must not be `async def`, because calls run one at a time. {NOT_ASYNC}")
+    check_on_deadline(cls)
     if not (maps := schema_of(cls).maps_in_commands()) <= set(cls.unordered_maps):
         raise TypeError(
             "a protobuf map iterates in a different order on each member. Use sorted() wherever you iterate or copy "

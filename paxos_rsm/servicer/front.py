@@ -69,6 +69,7 @@ def add_service_to_server(
             handler = grpc.unary_stream_rpc_method_handler(partial(stream, partial(begin, method)), *codecs)
         _, name, _ = method.path.split("/")
         server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, {method.name: handler})])
+        server.add_registered_method_handlers(name, {method.name: handler})  # or metrics call it "other"
 
 
 class _BlockingCall(ForwardedCall):

@@ -2,16 +2,16 @@
 
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 
 from paxos_rsm.api.embedded_client import EmbeddedClient
-from paxos_rsm.api.figures import MachineFigures
+from paxos_rsm.api.figures import CommandExceptions, MachineFigures
 from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.queries import Queries
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.machines.kinds import MachineKind
-from paxos_rsm.servicer.calls import decode_call
+from paxos_rsm.servicer.calls import CALLER, decode_call, metadata_of
 from paxos_rsm.servicer.machine import ServiceMachine, member_of
 from paxos_rsm.servicer.port import ServicePort
 from paxos_rsm.servicer.schema import schema_of
@@ -27,6 +27,9 @@ class ServiceFigures(MachineFigures):
 
     def idempotency_usage(self) -> float:
         return self._machine.idempotency_usage(self._timers.day_ms())
+
+    def exceptions(self) -> Mapping[str, CommandExceptions]:
+        return {path: CommandExceptions(*each) for path, each in member_of(self._machine).exceptions.items()}
 
 
 class ServiceHosting(Hosting):
@@ -63,6 +66,11 @@ class ServiceHosting(Hosting):
     def method_in(self, command: bytes) -> str:
         path = decode_call(command).path
         return path[1:] if path in schema_of(type(self.machine)).methods else ""
+
+    def caller_in(self, command: bytes) -> str:
+        return next(
+            (str(value) for key, value in metadata_of(decode_call(command).metadata) if key == CALLER), ""
+        )
 
     def show(self, command: bytes, result: bytes | None = None) -> str:
         return call_text(command) if result is None else result_text(command, result)

@@ -5,6 +5,7 @@ Members compare results, so the text of each failure is part of the format, and 
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import field
 from functools import partial
 from hashlib import blake2b
 from io import BytesIO
@@ -79,8 +80,10 @@ class _MemberState:
     """Times the runs of streams, in seconds. It stands still without a server, so that simulations are repeatable."""
     is_memory_short: bool = False
     """Set while the port runs a stream whose page must be small."""
-    dump_elsewhere: Callable[[Callable[[], bytes]], Slices | None] = lambda _dump: None
+    dump_elsewhere: Callable[[Callable[[], bytes]], Slices | None] | None = None
     """Starts ``dump`` in a child process, if the class and the server allow that."""
+    exceptions: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """By path, the number of commands with an uncaught exception, and the logged time of the latest."""
     timed_out_at: Position | None = None
     earlier_timeouts: int = 0
     """The position of the latest frame with timeouts, and the number of such frames before it at that position."""
@@ -259,6 +262,9 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
             raise
         except Exception as error:
             log.exception("%s raised an exception%s", own.path, "" if own.is_query else HOW_TO_FIX)
+            if not own.is_query:
+                count, _ = self.__member.exceptions.get(own.path, (0, 0))
+                self.__member.exceptions[own.path] = count + 1, vars(self).get("time_ms", 0)
             context.message = str(error) if isinstance(error, ContextMisused) else context.message or RAISED
         finally:
             RUNNING.code = before
@@ -363,7 +369,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
         return () if self.awaits_own_version else run_as((self, None), super().take_timers)
 
     def snapshot(self) -> Iterator[bytes]:
-        child = self.__member.dump_elsewhere(self.__dump)
+        start = self.__member.dump_elsewhere
+        child = None if start is None else start(self.__dump)
         if child is None:
             return cut(chain(self.__head(), [self.__dump()]))
         return Slices(cut(chain(self.__head(), child)), child.close, child.wait)

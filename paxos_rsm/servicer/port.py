@@ -38,6 +38,10 @@ log = logging.getLogger("paxos_rsm.services.servicer.port")  # operators filter 
 
 BUSY = "not executed: too many commands wait at this server; retry later, or use another one"
 PAUSED = "this call waits until every member runs the new code_version, or is removed"
+DROPS_EXTENSIONS = (
+    "unary calls lose the extensions %s, because the service's proto does not import their files. Import them there, "
+    "or use ordinary fields, and raise code_version"
+)
 NO_LEADER = "not executed: this server has no leader; use another one"
 
 
@@ -59,6 +63,10 @@ class ServicePort(MachinePort):
         self.queries = queries
         self.client = client
         self.schema = schema_of(type(machine))
+        for path in self.schema.unserved_paths:
+            log.warning("%s is not served: %s", path[1:], calls.NO_STREAMS)
+        if names := ", ".join(self.schema.dropped_extensions()):
+            log.warning(DROPS_EXTENSIONS, names)
         self.service_names, self.file_names = self.schema.services.keys(), self.schema.file_names
         self.method_paths = sorted(self.schema.offered)
         self.unconfirmed = Deadlines(TIMEOUT_S)

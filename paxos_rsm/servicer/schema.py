@@ -71,15 +71,19 @@ class ServiceSchema:
         """The unary methods and streaming queries that the class implements, by path."""
         self.refused_paths: list[str] = []
         """The other streaming methods."""
+        self.unserved_paths: list[str] = []
+        """Those of them that the class implements."""
         for base in filter(_is_generated_servicer, cls.__mro__):
             service = _service_of(base)
             self.services[service.full_name] = service
             for descriptor in service.methods:
                 method = UserMethod(descriptor)
                 method.is_query |= hasattr(method.code_in(cls), "no_side_effects")
+                is_implemented = getattr(cls, method.name) is not getattr(base, method.name)
                 if descriptor.client_streaming or (method.is_stream and not method.is_query):
                     self.refused_paths.append(method.path)
-                elif getattr(cls, method.name) is not getattr(base, method.name):
+                    self.unserved_paths += [method.path] * is_implemented
+                elif is_implemented:
                     self.served[method.path] = method
         self.methods = {path: method for path, method in self.served.items() if not method.is_stream}
         """The methods that the terms declare."""
@@ -113,10 +117,16 @@ class ServiceSchema:
 
     def maps_in_commands(self) -> set[str]:
         """Returns the full names of the map fields that the request of a command can contain, at any depth."""
-        messages = {each.request_type.DESCRIPTOR for each in self.methods.values() if not each.is_query}
-        while inner := inner_messages(messages) - messages:
-            messages |= inner
+        messages = _with_inner(each.request_type for each in self.methods.values() if not each.is_query)
         return {field.full_name for message in messages for field in message.fields if is_map(field)}
+
+    def dropped_extensions(self) -> list[str]:
+        """Returns the loaded extensions that the terms lack. Adding them would change the results of old logs."""
+        messages = _with_inner(
+            kind for each in self.methods.values() for kind in (each.request_type, each.response_type)
+        )
+        fields = (field for each in messages for field in each.file.pool.FindAllExtensions(each))
+        return sorted(field.full_name for field in fields if field.file.name not in self.file_names)
 
 
 schema_of = cache(ServiceSchema)
@@ -124,6 +134,13 @@ schema_of = cache(ServiceSchema)
 
 def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
     return {field.message_type for message in messages for field in message.fields if field.message_type}
+
+
+def _with_inner(message_types: Iterable[Any]) -> set[Descriptor]:
+    messages = {each.DESCRIPTOR for each in message_types}
+    while inner := inner_messages(messages) - messages:
+        messages |= inner
+    return messages
 
 
 def is_map(field: Descriptor) -> bool:

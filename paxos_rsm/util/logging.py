@@ -41,6 +41,8 @@ STANDARD = frozenset(
     {*vars(logging.LogRecord("", 0, "", 0, "", None, None)), "message", "asctime", "taskName"}
 )
 
+_followers: list[logging.Logger] = []
+
 
 def configure_logging(
     level: str, log_format: str, stream: TextIO | None = None, *, outputs: Iterable[str] = ("stderr",)
@@ -59,6 +61,21 @@ def configure_logging(
     logging.getLogger(PACKAGE).setLevel(LEVELS[level])
     # Unused attributes of records. The documentation of logging recommends this for speed.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
+
+
+def follow_level(package: str) -> None:
+    """Gives the user's package our level, also after a change. Like any other package, it keeps its warnings."""
+    if package != PACKAGE:
+        _followers.append(follower := logging.getLogger(package))
+        follower.setLevel(min(logging.getLogger(PACKAGE).level, logging.WARNING))
+
+
+def _set_level(level: int) -> None:
+    ours = logging.getLogger(PACKAGE)
+    for follower in _followers:
+        if follower.level == min(ours.level, logging.WARNING):  # or else the user's code has chosen a level
+            follower.setLevel(min(level, logging.WARNING))
+    ours.setLevel(level)
 
 
 def check_outputs(outputs: Iterable[str]) -> None:
@@ -114,7 +131,7 @@ class LogLevel:
         if level:
             log.warning("the log level changes", extra={"to": level, "seconds": seconds})
             self._usual = self._logger.level
-            self._logger.setLevel(LEVELS[level])
+            _set_level(LEVELS[level])
             if seconds:
                 self._timer = asyncio.get_running_loop().call_later(seconds, self._reset_level)
 
@@ -123,7 +140,7 @@ class LogLevel:
             self._timer.cancel()
             self._timer = None
         if self._usual is not None:
-            self._logger.setLevel(self._usual)
+            _set_level(self._usual)
             self._usual = None
             log.warning("the log has its usual level again")
 

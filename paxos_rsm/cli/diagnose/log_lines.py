@@ -71,7 +71,7 @@ def _row(slot: str, ballot: str, text: str, last_slot: int) -> str:
 
 
 def _origin(command: "LoggedCommand") -> str:
-    known = [f"{name} {value}" for name in ("session", "user") if (value := getattr(command, name))]
+    known = [f"{name} {value}" for name in ("session", "user", "caller") if (value := getattr(command, name))]
     return f"  [{', '.join(known)}]" if known else ""
 
 

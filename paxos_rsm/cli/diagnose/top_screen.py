@@ -215,12 +215,12 @@ def _usage(overview: "Overview") -> list[Text]:
 
 def _methods(console: Console, methods: "Sequence[MethodOverview]") -> list[Text]:
     """Returns a table with one line for each method, the busiest first. A long name loses its beginning."""
-    rows = [("method", "calls", "failed", "calls/s", "p99")] if methods else []
+    rows = [("method", "calls", "failed", "raised", "calls/s", "p99")] if methods else []
     for each in sorted(methods, key=lambda each: -each.calls_per_s):
-        counts = f"{each.calls:,}", f"{each.failures:,}"
+        counts = f"{each.calls:,}", f"{each.failures:,}", f"{each.exceptions:,}"
         rows.append((_plain(each.name), *counts, _rate(each.calls_per_s), _time(each.p99_us)))
-    width = min(max((len(row[0]) for row in rows), default=0), max(console.width - 42, 10))
-    lines = ("{:<{}}{:>14}{:>10}{:>9}{:>9}".format(name[-width:], width, *rest) for name, *rest in rows)
+    width = min(max((len(row[0]) for row in rows), default=0), max(console.width - 50, 10))
+    lines = ("{:<{}}{:>14}{:>10}{:>8}{:>9}{:>9}".format(name[-width:], width, *rest) for name, *rest in rows)
     return [_line((line, "" if at else "bold")) for at, line in enumerate(lines)]
 
 

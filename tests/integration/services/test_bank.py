@@ -158,15 +158,42 @@ def test_a_refused_start_leaves_the_data_usable(new_bank, tmp_path):
     assert balance(server) == 1
 
 
-def test_the_earlier_release_starts_after_one_that_cannot_load_the_snapshot(new_bank, tmp_path):
+@pytest.mark.parametrize("code", ["json.loads(state)", "self.delayed[0][0] if self.delayed else None"])
+def test_the_earlier_release_starts_after_one_that_fails_before_its_first_slot(new_bank, tmp_path, code):
     cluster = new_bank(1)
     (server,), earlier = cluster, dict(cluster["n1"].environment)
     assert deposit(server) == 1
     assert server.terminate(TIMEOUT_S) == 0
-    server.environment |= release(tmp_path / "bad", VERSION_2 | {"json.loads(state)": "json.loads(state)[7]"})
+    server.environment |= release(tmp_path / "bad", {code: "[][0]"})
     server.start()
     assert server.wait(TIMEOUT_S) != 0
     assert "IndexError" in server.log()
     server.environment = earlier
     cluster.start(timeout_s=TIMEOUT_S)
     assert deposit(server) == 2
+
+
+def test_the_refusal_of_a_fix_leads_to_a_start_and_the_own_log_follows_the_level(new_bank, tmp_path):
+    def start_and_fail():
+        server.start()
+        assert server.wait(TIMEOUT_S) != 0
+        return server.log().splitlines()[-1]
+
+    line = "        self.cents[request.name] += request.cents\n"
+    logs = {"import json\n": "import json, logging\n"}
+    fails = f"        logging.getLogger(__name__).info('my own line')\n        if request.cents == 7: open('')\n{line}"
+    cluster = new_bank(1, logs | {line: fails})
+    (server,) = cluster
+    assert deposit(server) == 1
+    eventually(lambda: "took a snapshot" in server.log(), "first snapshot")
+    assert deposit(server) == 2
+    assert deposit(server, 7) in ("UNKNOWN", "UNAVAILABLE")
+    assert server.wait(TIMEOUT_S) != 0
+    assert "my own line" in server.log()
+    assert "FileNotFoundError" in start_and_fail()  # as after a restart by systemd
+    server.environment |= release(tmp_path / "fixed")
+    refusal = start_and_fail()
+    assert ("failure" in refusal, "killed" in refusal, "earlier code" in refusal) == (True, False, False)
+    (server.data_dir / "machine").unlink()
+    cluster.start(timeout_s=TIMEOUT_S)
+    assert balance(server) == 9

@@ -10,6 +10,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.rpc.error_details_pb2 import BadRequest
 
 from paxos_rsm import Server, ServerConfig
 from paxos_rsm._proto import reflection_pb2
@@ -155,6 +156,7 @@ async def test_reflection_describes_only_the_served_protos(doors, server):
     assert {name.split(".")[-1] for name in services} == {"Till", "Health", "ServerReflection"}
     for name in services:
         assert await ask(doors.service, "ann", file_containing_symbol=name)
+    assert await ask(doors.service, "ann", file_containing_symbol=BadRequest.DESCRIPTOR.full_name)
     for hidden in ({"file_containing_symbol": "paxos_rsm.v1.Admin"}, {"file_by_filename": "unit_feed.proto"}):
         assert await ask(doors.client, "root", **hidden)
         assert not await ask(doors.service, "ann", **hidden)

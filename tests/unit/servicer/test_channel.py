@@ -2,12 +2,12 @@
 
 import asyncio
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import grpc
 import pytest
 
-from paxos_rsm.grpcio import ServiceChannel
+from paxos_rsm.grpcio import ServiceChannel, add_service_to_server
 from paxos_rsm.servicer.schema import schema_of
 from tests.stage import simulated, staged
 from tests.support.till import ADD, Entry, Till, stubs
@@ -123,3 +123,12 @@ async def test_the_store_is_not_a_service():
     async with staged() as store, store.client() as client:
         till = stubs.TillStub(ServiceChannel(client))
         assert await status_of(till.Add(Entry())) == await status_of(till.Get(Entry())) == "UNIMPLEMENTED"
+
+
+async def test_a_front_registers_its_methods_so_that_grpcios_metrics_name_them():
+    server = Mock(spec=grpc.aio.Server)
+    add_service_to_server(Till, SimpleNamespace(submit=AsyncMock()), server)
+    registered = [
+        (each.args[0], *each.args[1]) for each in server.add_registered_method_handlers.call_args_list
+    ]
+    assert registered == [("till.Till", "Add"), ("till.Till", "Get")]

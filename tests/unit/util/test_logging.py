@@ -8,7 +8,7 @@ import logging
 import pytest
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util.logging import LEVELS, configure_logging, waiting_for
+from paxos_rsm.util.logging import LEVELS, LogLevel, configure_logging, follow_level, waiting_for
 
 
 @pytest.fixture
@@ -80,6 +80,23 @@ def test_the_level_applies_to_our_loggers_and_others_log_from_warning_on(stream)
         *ours, others = map(json.loads, stream.getvalue().splitlines())
         assert [each["level"] for each in ours] == levels[number:]
         assert others["logger"] == "asyncio"
+
+
+async def test_the_users_package_follows_the_level_but_keeps_its_warnings(stream, monkeypatch):
+    def shown():
+        return [logging.getLogger(name).getEffectiveLevel() for name in ("shop.orders", "own", "library")]
+
+    monkeypatch.setattr("paxos_rsm.util.logging._followers", [])
+    configure_logging("info", "json", stream)
+    for package in ("shop", "own"):
+        follow_level(package)
+    logging.getLogger("own").setLevel(logging.ERROR)
+    level = LogLevel()
+    for name, followed in (("debug", logging.DEBUG), ("error", logging.WARNING), ("", logging.INFO)):
+        level.change(name)
+        assert shown() == [followed, logging.ERROR, logging.WARNING]
+    for package in ("shop", "own"):
+        logging.getLogger(package).setLevel(logging.NOTSET)
 
 
 async def test_a_slow_step_of_the_start_says_what_it_waits_for(caplog, monkeypatch):

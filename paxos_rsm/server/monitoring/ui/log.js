@@ -44,8 +44,9 @@ export function logRows(entries) {
 const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
   .concat(items.length > ITEMS_SHOWN ? `… and ${count(items.length - ITEMS_SHOWN)} more` : []);
 
-function commandLine({ session, user, ...command }) {
-  const origin = [session && `session ${session}`, user && `user ${shown(fromText(user))}`].filter(Boolean).join(", ");
+function commandLine({ session, user, caller, ...command }) {
+  const origin = Object.entries({ session, user, caller }).filter(([, name]) => name)
+    .map(([kind, name]) => `${kind} ${shown(fromText(`${name}`))}`).join(", ");
   return make("p", { class: command.op.endsWith("_session") && "session" },
     make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
 }

@@ -97,16 +97,17 @@ function usage(own, servers) {
 }
 
 function methodTable(methods) {
-  const head = ["Calls", "Failed", "Rate", "p99"].map((title) => make("th", { scope: "col" }, title));
-  const rows = methods.map(({ name, calls, failures, calls_per_s = 0, p99_us }) => make("tr", {},
+  const head = ["Calls", "Failed", "Raised", "Rate", "p99"].map((title) => make("th", { scope: "col" }, title));
+  const rows = methods.map(({ name, calls, failures, exceptions, calls_per_s = 0, p99_us }) => make("tr", {},
     make("th", { scope: "row" }, name),
-    [count(calls), count(failures), rate(calls_per_s), p99_us ? microseconds(p99_us) : "–"]
+    [count(calls), count(failures), count(exceptions), rate(calls_per_s), p99_us ? microseconds(p99_us) : "–"]
       .map((figure) => make("td", {}, figure))));
   return [
     make("h2", { id: "methods-title" }, "Methods"),
     make("div", { class: "scrolls", tabindex: 0, role: "region", "aria-labelledby": "methods-title" },
       make("table", {}, make("thead", {}, make("tr", {}, make("td"), head)), make("tbody", {}, rows))),
-    make("p", { class: "note" }, "Each server counts calls from its start. Rate and p99 latency cover the last minute."),
+    make("p", { class: "note" }, "Each server counts from its start. Raised: commands with an uncaught exception. ",
+      "Rate and p99 latency cover the last minute."),
   ];
 }
 

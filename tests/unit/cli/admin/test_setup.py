@@ -248,6 +248,11 @@ def test_the_origins_of_a_service_are_checked_remembered_and_removed():
     assert "service_cors" not in Path("paxos/setup.json").read_text()  # 0.9.0 would refuse it
 
 
+def test_a_port_that_the_unit_cannot_open_gets_a_warning():
+    assert "privileged" not in set_up(f"{THREE} --client-port 1024")
+    assert "privileged port 443" in set_up("--client-port 443")
+
+
 def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
     set_up(THREE)
     known_to_0_7 = {"machines", "users", "client_port", "peer_port", "is_existing", "package", "objects"}

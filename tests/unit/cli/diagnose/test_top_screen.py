@@ -239,11 +239,11 @@ def test_a_plot_shows_the_latest_values_and_distinguishes_small_ones_from_zero()
 def test_methods_are_a_table_with_the_busiest_first() -> None:
     quiet = MethodOverview("a.very." + "long." * 20 + "Bank/Close\x1b[2J", 1, 0, 0, 0)
     lines = drawn(
-        replace(HEALTHY, methods=(quiet, MethodOverview("bank.Bank/Deposit", 1_093, 30, 1.5, 4200)))
+        replace(HEALTHY, methods=(quiet, MethodOverview("bank.Bank/Deposit", 1_093, 30, 1.5, 4200, 7)))
     )
     head, first, second = (line.split() for line in lines[lines.index(row(lines, "method")) :][:3])
-    assert head == ["method", "calls", "failed", "calls/s", "p99"]
-    assert first == ["bank.Bank/Deposit", "1,093", "30", "1.5", "4.2", "ms"]
+    assert head == ["method", "calls", "failed", "raised", "calls/s", "p99"]
+    assert first == ["bank.Bank/Deposit", "1,093", "30", "7", "1.5", "4.2", "ms"]
     assert second[0].endswith("Bank/Close\\x1b[2J")
 
 
