@@ -116,7 +116,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine):
     idempotency_ms: int = 120_000
     """Minimum milliseconds for which a call with the same ``idempotency-key`` gets the first result.
 
-    It must cover the callers' retries plus ``--session-timeout-ms``, for which a cut-off member can hold an attempt.
+    It must cover the callers' retries, ``--session-timeout-ms`` and any time without a leader. A cut-off member can
+    hold an attempt for that long.
     """
     idempotency_bytes: int = 128 << 20
     """Maximum bytes of those results. A change of either limit begins with the next ``code_version``."""

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -24,6 +25,8 @@ RUNBOOK = "docs/operate/runbook.md"
 UPGRADES = "docs/operate/upgrades.md"
 MACHINE = "## Deploy a state machine"
 SERVICE = "## Deploy a gRPC service"
+SERVICE_PAGE = "docs/operate/deploy-a-service.md"
+RESTORE = "### Restore a service"
 SERVERS = "db1", "db2", "db3"
 VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 FIREWALL = """nft -f - <<END
@@ -315,7 +318,7 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
         each.text for each in blocks(PAGE, end=SERVICE)
     )
     copy, show, save = (each.text for each in blocks(RUNBOOK, "## Replay the log", "## A majority"))
-    restore = blocks(RUNBOOK, "## All servers are lost")[0].text.partition("\n")[2]
+    restore = blocks(RUNBOOK, RESTORE)[0].text.partition("\n")[2]
 
     build_bank(1)
     for step in (install, set_up, servers, start, backups.partition("\n")[2], monitoring):
@@ -338,36 +341,44 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
     reader.type(copy)
     (wrong,) = re.findall(r"(\S+) > b'500'", reader.type(show))
     reader.type(save.replace("41.2", wrong))
-    reader.type("backup=repaired.db\n" + re.sub(r"--bump-revision \d+ --mark-compacted", "", restore))
+    reader.type("backup=repaired.db\n" + restore)
     reader.wait_until_well()
     assert submit(0) == "21 at version 2"
 
 
-@pytest.mark.timeout(900)
-def test_a_callers_certificate_opens_only_the_service_port(computers, tmp_path):
+@pytest.mark.timeout(1200)
+def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path):
+    def build_bank(version, edits):
+        release(project := tmp_path / version, edits)
+        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
+        subprocess.run(
+            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
+        )
+        shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
+
     def deposit(host, port, user):
-        python = "GRPC_VERBOSITY=NONE PYTHONPATH=$(ls bank-*.whl) /opt/paxos-rsm/bin/python"
+        python = "GRPC_VERBOSITY=NONE PYTHONPATH=$(ls bank-1.0-*.whl) /opt/paxos-rsm/bin/python"
         return reader.type(f"{python} deposit.py {computers.addresses[host]}:{port} {user}").strip()
 
-    reader, project = Reader(computers), tmp_path / "bank"
+    reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    release(project, NAMES_THE_CALLER)
-    (project / "pyproject.toml").write_text(
-        '[project]\nname = "bank"\nversion = "1.0"\n[tool.hatch.build]\ninclude = ["*.py"]\n'
-    )
-    build(project, reader.fourth.path(HOME))
+    declared, make_wheel, *steps, call, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    build_bank("1.0", NAMES_THE_CALLER)
     reader.fourth.write(f"{HOME}/deposit.py", DEPOSIT)
-    install, _, servers, start, *_, set_up, add_port = (each.text for each in blocks(PAGE))
-
-    reader.type(install)
-    assert "every caller is an administrator" in reader.type(set_up)
-    for step in (servers, start, add_port):
-        reader.type(step)
     for host in SERVERS:
-        reader.type(f"sh paxos/{host}/install.sh {host}; ssh {host} systemctl restart paxos-rsm")
-        reader.type(start.splitlines()[-1])
         # Open the peer port too, so that the refusal comes from the server and not from the firewall.
         computers[host].type("nft add rule inet page input tcp dport '{ 2380, 2382 }' accept")
+    for step in steps:
+        reader.type(step)
+    called = reader.type(call.replace("10.0.0.1", computers.addresses["db1"]))
+    assert ('{"name":"ann","cents":"5"}' in called, "caller ann" in called) == (True, True)
+    reader.wait_until_well()
+
+    (pack,) = re.findall("`(openssl pkcs12 [^`]*)`", (ROOT / "docs/operate/monitoring.md").read_text())
+    browser = "curl -sS --cacert paxos/certs/ca.crt --cert-type P12 --cert root.p12:secret"
+    assert "<html" in reader.type(
+        f"{pack} -passout pass:secret; {browser} https://{computers.addresses['db1']}:2379/"
+    )
 
     for cents, host in enumerate(SERVERS, 1):
         assert deposit(host, 2382, "callers/ann") == f"ann {cents}"
@@ -376,6 +387,15 @@ def test_a_callers_certificate_opens_only_the_service_port(computers, tmp_path):
     assert deposit("db1", 2379, "certs/root") == "UNAUTHENTICATED"
     assert deposit("db1", 2380, "certs/db2") == "UNIMPLEMENTED"
     assert deposit("db1", 2382, "certs/root") == "UNAVAILABLE"
+
+    build_bank("1.1", {**NAMES_THE_CALLER, "    def dump(": "    code_version = 2\n\n    def dump("})
+    reader.type(roll_out)
+    reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+    reader.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup")
+    assert deposit("db1", 2382, "callers/ann") == "ann 4"
+    reader.type(blocks(RUNBOOK, RESTORE)[0].text)
+    reader.wait_until_well()
+    assert deposit("db2", 2382, "callers/ann") == "ann 4"
 
 
 def build(project, folder):
