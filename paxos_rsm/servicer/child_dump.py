@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from paxos_rsm.machines.slices import SLICE_BYTES, Slices, SnapshotAbandoned
+from paxos_rsm.util.os.optional_calls import lower_priority
 from paxos_rsm.util.os.resources import descriptors
 
 log = logging.getLogger(__name__)
@@ -35,6 +36,7 @@ LIMIT_S, IDLE_S = 600, 30
 """Seconds after which a child counts as hung: in total, and without using CPU time, as when it waits for a lock."""
 WAIT_MS = 20
 """Maximum milliseconds for which one wait occupies its thread."""
+MFD_CLOEXEC = 1
 PR_SET_PDEATHSIG = 1
 """Operation of prctl(2) that sends a signal when the parent's thread has ended."""
 DUMPED = 93
@@ -45,7 +47,15 @@ FAILED = (
     "import modules or wait for other threads, and needs memory for a copy of the state (docs/build/large-states.md)"
 )
 
-_prctl = ctypes.CDLL(None).prctl  # the child must not load a library
+_libc = ctypes.CDLL(None, use_errno=True)
+_prctl = _libc.prctl  # the child must not look up a symbol
+
+
+def _file_in_memory() -> int:
+    """Some builds of Python lack ``os.memfd_create``. Raises OSError, or AttributeError with a very old libc."""
+    if (descriptor := int(_libc.memfd_create(b"dump", MFD_CLOEXEC))) < 0:
+        raise OSError(number := ctypes.get_errno(), os.strerror(number))
+    return descriptor
 
 
 class ChildDumps:
@@ -61,7 +71,7 @@ class ChildDumps:
         if not self._has_failed:
             try:
                 child = _DumpingChild(dump, self._fail)
-            except OSError as error:
+            except (OSError, AttributeError) as error:
                 self._fail(f"cannot fork: {error}")
             else:
                 return Slices(child.slices(), child.close, child.wait)
@@ -81,7 +91,7 @@ class _DumpingChild:
         self._ran_at = time.monotonic()
         with ExitStack() as files, ExitStack() as forking:
             # Unlike a pipe, a file in memory lets the child end at once, which frees its copy of the state.
-            self._file = files.enter_context(open(os.memfd_create("dump"), "w+b"))
+            self._file = files.enter_context(open(_file_in_memory(), "w+b"))
             self._reason, reason = os.pipe()  # readable when the child has failed or ended
             files.callback(os.close, self._reason)
             forking.callback(os.close, reason)
@@ -103,8 +113,9 @@ class _DumpingChild:
             logging.disable()
             sys.stdout = sys.stderr = io.StringIO()
             with suppress(OSError):  # if CPU time or memory is short, the server comes first
-                os.nice(10)
                 Path("/proc/self/oom_score_adj").write_bytes(b"1000")
+            with suppress(OSError):
+                lower_priority()
             for each in descriptors() - {self._file.fileno(), reason}:
                 os.close(each)
             resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0))

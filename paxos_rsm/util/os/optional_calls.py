@@ -37,11 +37,18 @@ def shorten_time_slices() -> None:
         _set_time_slice()
 
 
+def lower_priority() -> None:
+    """Lets other processes have the CPU first."""
+    if _is_permitted(_be_nice):
+        _be_nice()
+
+
 def try_optional_calls() -> None:
     """Checks and caches which optional system calls a seccomp filter permits. Call it before threads start."""
     if sys.platform == "linux":
         _is_permitted(_clock_state)
         _is_permitted(_set_time_slice)
+        _is_permitted(_be_nice)
 
 
 @cache
@@ -89,6 +96,10 @@ def _clock_state() -> int:
     adjtimex = getattr(_libc(), "adjtimex", None)
     # Zeros ask for the state and change nothing.
     return -1 if adjtimex is None else int(adjtimex(ctypes.create_string_buffer(TIMEX_BYTES)))
+
+
+def _be_nice() -> None:
+    os.nice(10)
 
 
 def _set_time_slice() -> None:
