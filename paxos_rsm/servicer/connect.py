@@ -61,7 +61,10 @@ class _JsonThread:
             turn.pop_all()
         work.add_done_callback(self._end_turn)
         await asyncio.wait([work])
-        return work.result()
+        try:
+            return work.result()
+        finally:
+            del work  # its exception refers to this frame, and so to the message
 
     def _end_turn(self, work: "asyncio.Future[bytes]") -> None:
         work.exception()  # if the call has ended, asyncio would log it

@@ -151,7 +151,16 @@ class _CallAttempts:
         # A watch may be silent, and a query may wait for a change. So the last attempt gets all remaining time.
         if not self._is_stream and age_s + self._share_s < RETRY_S - FIRST_ATTEMPT_S:
             left_s = min(left_s, self._share_s)
-        return partial(self._begin, self._member, None if left_s == math.inf else left_s)
+        return partial(self._attempt, None if left_s == math.inf else left_s)
+
+    def _attempt(self, timeout_s: float | None) -> Any:
+        try:
+            return self._begin(self._member, timeout_s)
+        except (ValueError, grpc.aio.UsageError) as closed:
+            if self._error is None:
+                raise
+            reason = f"an earlier attempt may have run, and no other can follow: {closed}"
+            raise rpc_error(StatusCode.CANCELLED, reason, (PUSHBACK, "-1")) from None
 
     def pause_s(self, error: Any) -> float:
         """Returns the seconds to wait after a failed attempt. Raises the call's error if a retry cannot help."""

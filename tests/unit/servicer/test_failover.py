@@ -168,6 +168,15 @@ def test_no_attempt_begins_or_waits_after_45_seconds(members):
     assert {each.wait_for_ready for each in members.attempts} == {False}
 
 
+@pytest.mark.parametrize("members", ["blocking"], indirect=True)
+def test_closing_the_channels_ends_a_call_with_a_status(members):
+    closed = ValueError("Cannot invoke RPC on closed channel!")
+    assert members.add(rpc_error(StatusCode.CANCELLED, "closed"), closed).code() == grpc.StatusCode.CANCELLED
+    assert len(members.attempts) == 2
+    with pytest.raises(ValueError, match="closed"):
+        members.add(closed)
+
+
 def test_a_suspend_of_the_machine_counts(members):
     assert members.add(lambda: setattr(members, "slept", 3600) or LOST, OK) is LOST
 
