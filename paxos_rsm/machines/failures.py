@@ -17,8 +17,9 @@ _SIMPLE_METHODS = {"snapshot": "dump", "restore": "load"}
 
 def describe_failure(machine: object, method: str, slot: int, error: Exception) -> str:
     cls = type(machine)
-    if method in _SIMPLE_METHODS and getattr(cls, method, None) is getattr(SimpleMachine, method):
-        method = _SIMPLE_METHODS[method]
+    is_inherited = str(getattr(getattr(cls, method, None), "__module__", "")).startswith("paxos_rsm.")
+    if is_inherited and isinstance(machine, SimpleMachine):
+        method = _SIMPLE_METHODS.get(method, method)
     return (
         f"at slot {slot}, {cls.__module__}.{cls.__qualname__}.{method} raised {type(error).__name__}: {error}"
     )

@@ -10,6 +10,7 @@ If it still hangs, or fails in any other way, the member goes back to dumping in
 """
 
 import ctypes
+import errno
 import gc
 import io
 import logging
@@ -123,7 +124,10 @@ class _DumpingChild:
             self._file.flush()
             os._exit(DUMPED)
         except BaseException as error:
-            os.write(reason, f"{type(error).__name__}: {error}".encode(errors="replace")[:REASON_BYTES_MAX])
+            text = f"{type(error).__name__}: {error}"
+            if isinstance(error, OSError) and error.errno == errno.EMFILE:
+                text = f"`dump` has tried to open a file or to import a module, at {error.filename}"
+            os.write(reason, text.encode(errors="replace")[:REASON_BYTES_MAX])
         finally:
             os._exit(1)
 

@@ -47,6 +47,8 @@ class StoredLog:
         kind, recovered = directory.identity.machine_kind, directory.recovered
         # Releases up to 0.5.0 record only the class.
         if not (kind in RAW_KINDS if kind else recorded_raw_class(directory)):
+            if not (recovered.slots or recovered.compacted_through):
+                raise ConfigError(f"{directory.path} has an empty log, as it has right after a restore")
             raise ConfigError(
                 f"{directory.path} has no log of a raw state machine. For the key-value store and objects, see the "
                 "commands `log`, `undelete` and `object dump`"

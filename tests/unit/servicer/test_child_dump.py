@@ -89,7 +89,7 @@ def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd)
         (lambda file: bytes(1 << 62), "MemoryError"),
         (lambda file: os.kill(os.getpid(), signal.SIGKILL), "-9"),
         (lambda file: file.read(), "Bad file descriptor"),
-        (lambda file: open(file.name, "rb").read(), "open files"),  # noqa: SIM115
+        (lambda file: open(file.name, "rb").read(), "open a file"),  # noqa: SIM115
     ],
 )
 def test_after_a_failure_the_member_dumps_by_itself(children, caplog, dump, word):

@@ -12,6 +12,7 @@ from paxos_rsm._proto.servicer_pb2 import ServiceSnapshot
 from paxos_rsm.core.replica.surroundings import Clock
 from paxos_rsm.grpcio import ServiceChannel
 from paxos_rsm.machines.base import SimpleMachine
+from paxos_rsm.machines.failures import describe_failure
 from paxos_rsm.machines.slices import Slices, SnapshotAbandoned
 from paxos_rsm.server.monitoring.problems import problems_of
 from paxos_rsm.servicer.machine import LENGTH_BYTES, MAGIC, member_of
@@ -60,6 +61,7 @@ def test_a_dump_is_bytes_that_cannot_change(cls):
     for method in (machine.snapshot, machine.digest):
         with pytest.raises(TypeError, match="encode"):
             method()
+    assert f"{cls.__name__}.dump raised" in describe_failure(machine, "snapshot", 1, TypeError())
 
 
 class Elsewhere:
@@ -119,19 +121,22 @@ async def test_commands_run_while_a_child_dumps_and_its_failure_loses_nothing(wo
 
 
 @simulated
-async def test_a_slow_dump_is_named_until_a_snapshot_is_quick(caplog, monkeypatch):
+@pytest.mark.parametrize("work", [snapshot, backup])
+async def test_a_slow_dump_is_named_until_one_is_quick(caplog, monkeypatch, work):
     def dump():
-        blocked_s.append(1.5 * (till.cents == 1))
+        blocked_s.append(1.5 * is_slow)
         return b""
 
-    blocked_s, till = [], Till()
+    blocked_s, till, is_slow = [], Till(), False
     till.dump = dump
     monkeypatch.setattr(Clock, "work_s", lambda _: sum(blocked_s))
     async with staged(till) as stage:
+        await add(stage)
+        await until(lambda: stage.server._replica.status().snapshot_slot)
         for is_slow in (True, False):
             caplog.clear()
             await add(stage)
-            await stage.server._replica.admin.take_snapshot()
+            await work(stage)
             overview = await stage.call("Admin/Overview")
             problems = [each for each in problems_of(overview.servers) if "dump" in each.text]
             assert [("1.5 s" in each.text, "dump_in_child" in each.remedy) for each in problems] == [

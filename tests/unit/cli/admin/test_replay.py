@@ -187,6 +187,11 @@ def test_a_backup_has_the_initial_state_and_the_lineage_and_warns_at_the_end():
     assert "missing or damaged" in replay(code=1).stderr
 
 
+def test_a_directory_that_was_only_restored_has_nothing_to_replay():
+    restored(RealFiles(), backup_bytes([b"first "], "old:Text"), DIR)
+    assert "empty log" in replay(code=128).stderr
+
+
 def test_positions_that_match_nothing_are_errors():
     write(snapshots=(2,), compacted=2)
     for flags in ("--until 1", "--until 6", "--skip 2.0", "--skip 6.0", "--skip 5.0 --until 4"):
