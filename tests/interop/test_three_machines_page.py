@@ -370,7 +370,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
         computers[host].type("nft add rule inet page input tcp dport '{ 2380, 2382 }' accept")
     for step in steps:
         reader.type(step)
-    called = reader.type(call.replace("10.0.0.1", computers.addresses["db1"]))
+    called = reader.type(re.sub(r"10\.[\d.]+", computers.addresses["db1"], call))
     assert ('{"name":"ann","cents":"5"}' in called, "caller ann" in called) == (True, True)
     reader.wait_until_well()
 

@@ -41,6 +41,7 @@ ALLOWED = {
     # Servers
     "machines/slices.py": (FINALIZER, "releases the view of an abandoned snapshot"),
     "server/signals.py": (FRAMES, "prints where each task waits, on request"),
+    "servicer/child_dump.py": (CTYPES, "prctl ends the child with its member; some builds lack memfd_create"),
     "util/os/accounts.py": (CTYPES, "Python has no wrapper for capset"),
     "util/os/heap.py": (
         CTYPES,
