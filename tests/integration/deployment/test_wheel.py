@@ -91,7 +91,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
         assert "ModuleNotFoundError" in reader.run("python -c 'import msgspec'")[1]
         reader.read("README.md")
-        assert reader.printed.endswith('{"n": 5}\n')
+        assert reader.printed.endswith('{"n": 5}\n{"n":6}\n')
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)

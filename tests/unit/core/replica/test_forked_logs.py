@@ -274,7 +274,9 @@ async def test_a_member_that_is_ahead_stops_although_new_code_compacts_its_log(m
     await cluster.start(0, 1)
     await put(cluster.running[0], "after", 10)
     start = ReplicaLoop.start
-    monkeypatch.setattr(ReplicaLoop, "start", lambda loop, has_new_code: start(loop, has_new_code=True))
+    monkeypatch.setattr(
+        ReplicaLoop, "start", lambda loop, **more: start(loop, **more | {"has_new_code": True})
+    )
     await cluster.start(2)
     assert cluster.running[2].node.compacted_through == cluster.running[2].node.decided_through
     assert await cluster.answers() == ["after", "after", "forked"]
