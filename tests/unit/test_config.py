@@ -47,6 +47,7 @@ def test_every_option_can_be_set_from_every_source(tmp_path):
         "listen_http_urls": ("http://127.0.0.1:5",),
         "listen_service_urls": ("https://127.0.0.1:7",),
         "service_trusted_ca_file": "callers.crt",
+        "service_cors": ("https://shop.example",),
         "cors": ("https://console.example", "http://[::1]:8080"),
         "listen_metrics_urls": ("http://127.0.0.1:6",),
         "host_whitelist": ("console.example", "::1"),
