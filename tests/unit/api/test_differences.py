@@ -109,12 +109,16 @@ async def test_a_difference_is_explained_with_its_slots_and_the_rarest_method_fi
             assert f"paxos_rsm_differing_states {count}" in (await get(stage, "/metrics"))[1]
             assert (await get(stage, "/readyz"))[0] == (await get(stage, "/health"))[0] == 200
 
-        # The explanation outlasts the log, and is logged once.
+        # n3 warns twice if it hears from its peers one after the other.
+        warnings = records(caplog, logging.WARNING)
+        assert [text in each for each in warnings] in ([True] * 3, [True] * 4)
+
+        # The explanation outlasts the log, and is not logged again.
         first.node.compact((await first.replica.admin.take_snapshot())[0])
         await call(first, ADD)
         await asyncio.sleep(FOUND_S)
         assert (await first.call("Admin/Status")).difference == text
-        assert [text in each for each in records(caplog, logging.WARNING)] == [True] * 3
+        assert records(caplog, logging.WARNING) == warnings
         assert (odd.machine.fee, records(caplog, logging.INFO)) == (1, [])
 
         odd.machine.fee = 0
