@@ -15,6 +15,7 @@ A build replaces the last line by its result. Only a checkout asks git, so its v
 """
 
 import os
+import re
 import time
 from collections.abc import Iterable
 
@@ -34,12 +35,17 @@ def source_of(version: str) -> str:
     return f"{public}+{rest}" if count.isdigit() else version
 
 
+def sorted_versions(versions: Iterable[str]) -> list[str]:
+    """Sorts texts by the values of their numbers, so that 0.9.0 comes before 0.10.0."""
+    return sorted(versions, key=lambda text: re.sub(r"[0-9]+", lambda number: number[0].zfill(20), text))
+
+
 def describe_versions(servers: Iterable[tuple[str, str]]) -> str:
-    """Returns a text such as ``n1, n2: 0.2.0; n3: 0.1.0`` for the names and versions of servers."""
+    """Returns a text such as ``n3: 0.1.0; n1, n2: 0.2.0`` for the names and versions of servers."""
     names: dict[str, list[str]] = {}
     for name, version in servers:
         names.setdefault(version, []).append(name)
-    return "; ".join(f"{', '.join(some)}: {version}" for version, some in sorted(names.items()))
+    return "; ".join(f"{', '.join(names[version])}: {version}" for version in sorted_versions(names))
 
 
 def _of_source() -> str:

@@ -167,6 +167,15 @@ def test_a_release_has_its_number_and_later_commits_follow_it_without_the_tag(re
     assert version_of(repository.shallow(tmp_path / "shallow")) == later
 
 
+def test_releases_are_ordered_by_their_numbers(repository):
+    changelog = repository.folder / "CHANGELOG.md"
+    for version, is_above in (("90.9.0", True), ("90.10.0", True), ("90.9.1", False), ("100.0.0", True)):
+        changelog.write_text("## [Unreleased]\n\n- Something.\n")
+        before = repository.commit()
+        assert (repository.release(version).returncode == 0) == is_above
+        assert are_upgrades(before, version) == is_above
+
+
 def test_a_release_that_is_refused_changes_nothing(repository):
     before = version_of(repository.folder)
     for version in ("", "90.0", "90.00.0", RELEASE):

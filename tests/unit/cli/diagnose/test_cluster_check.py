@@ -82,6 +82,16 @@ def test_a_machine_with_another_version_than_all_servers():
     assert not list(other_version(servers))
 
 
+def test_versions_are_listed_in_the_order_of_their_numbers():
+    servers = recorded(server(1), server(2), server(3))
+    for each, version in zip(servers, ("0.10.0", "0.9.0.post20270103+g1a", "0.9.0"), strict=True):
+        each.status.version = version
+    assert "n3: 0.9.0; n2: 0.9.0.post20270103+g1a; n1: 0.10.0" in texts(differences(servers))[0]
+    servers[0].status.version = "0.100.0"  # not the version of this machine
+    servers[2].status.version = "0.8.0"
+    assert "0.8.0, 0.9.0.post20270103+g1a, 0.100.0" in texts(other_version(servers))[0]
+
+
 # ---- servers that answer in part -------------------------------------------------------------------------
 
 
