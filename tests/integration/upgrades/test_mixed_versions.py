@@ -49,7 +49,9 @@ def api_version(server):
         return str(calls.ask("Maintenance/Status").version)
 
 
-@pytest.mark.parametrize("release", [*RELEASES, "d85793ef", "cd7ce9d9", "135bc04a", "1f1dd2b5", "7ba64ebe"])
+@pytest.mark.parametrize(
+    "release", [*RELEASES, "d85793ef", "cd7ce9d9", "135bc04a", "1f1dd2b5", "7ba64ebe", "dcc0f1c2"]
+)
 def test_an_upgrade_server_by_server(new_cluster, release, older):
     """On the way, servers of each version lead, and take a snapshot of the other version."""
     cluster = new_cluster(3, options=SHORT_LOG)

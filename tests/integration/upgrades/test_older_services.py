@@ -4,15 +4,18 @@ import json
 
 import pytest
 
-from tests.compatibility import FOLDER, service_format_2
+from tests.compatibility import FOLDER, service_format_2, service_marks
 from tests.compatibility.record import (
     FORMAT_2_ARCHIVE,
+    MARKS_ARCHIVE,
     SERVICE_ARCHIVE,
     record_format_2,
+    record_marks,
     record_service,
     unpack,
 )
 from tests.compatibility.service import MACHINE, sign
+from tests.integration.comparisons import marks
 from tests.integration.upgrades.older_clusters import restored, started
 
 
@@ -36,6 +39,7 @@ def archives(name, record):
 
 data = archives(SERVICE_ARCHIVE, record_service)
 format_2 = archives(FORMAT_2_ARCHIVE, record_format_2)
+with_marks = archives(MARKS_ARCHIVE, record_marks)
 
 
 def check_guests(server):
@@ -74,3 +78,14 @@ def test_ids_error_details_and_the_keys_of_callers_are_kept(new_cluster, format_
         ticket for *tickets, _ in results.values() for ticket in tickets
     ]
     assert [(each.owner, each.hook) for each in coats] == [("ann", 0), ("bob", 0)] * 3
+
+
+def test_a_log_with_marks_replays_to_the_same_ids_and_times(new_cluster, with_marks):
+    cluster = started(new_cluster(3, directory=with_marks / "service", machine=service_marks.MACHINE))
+    recorded = json.loads((with_marks / "results.json").read_text())
+    assert [line.split()[0] for line in recorded[-3:]] == ["after", "fine", "towing"]
+    for server in cluster:
+        assert service_marks.tickets(server.endpoint) == recorded
+        assert marks(server)
+    later = service_marks.tickets(cluster.endpoints, "new")
+    assert len({line.split()[1] for line in later}) == len(recorded) + 3
