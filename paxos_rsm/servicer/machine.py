@@ -66,7 +66,7 @@ OLD_LOG = (
     "the log has entries of version {}, which this code cannot execute because of oldest_compatible_version. If the "
     "other members accept commands with this code, replace this one. Otherwise delete the file `machine` in each data "
     "directory, and start all members with the earlier code, or with a fix of it that keeps its "
-    "oldest_compatible_version (docs/build/changing-code.md#if-a-member-stops)"
+    "oldest_compatible_version (docs/operate/stopped-members.md)"
 )
 
 

@@ -1,4 +1,4 @@
-"""Takes the bank through the versions of its page. test_reader.py runs the page's upgrade of a raw state machine."""
+"""Takes the bank through the versions of its page."""
 
 import json
 import signal
@@ -115,7 +115,7 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
             bank.wait_for_text(f"Cluster version: {version}")
             bank.console(calls.text)
 
-        *changes, calls = blocks(PAGE, begin="## Change anything", end="## Upgrade a raw")
+        *changes, calls = blocks(PAGE, begin="## Change anything")
         eventually(bank.has_equal_states, "equal states")
         bank.stop_members(*everyone)
         earlier = {name: (tmp_path / name).read_text() for name in FILES}

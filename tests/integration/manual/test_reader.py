@@ -111,7 +111,7 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     reader.read(page, end="## Start")
     reader.read(page, begin="## Test it", end="## Backups")
     script, starts, filling = blocks(page, begin="## Start", end="## Test it")
-    upgrade, expiring = blocks("docs/build/changing-code.md", begin="## Upgrade a raw")
+    upgrade, expiring = blocks("docs/build/changing-a-raw-machine.md")
 
     def wait_for_all():
         for port in range(reader.port, reader.port + 6, 2):
