@@ -1,7 +1,10 @@
 """Servers that are forked from a process which has imported everything."""
 
+import json
 import os
+import select
 import signal
+import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -50,6 +53,18 @@ def test_settings_come_from_the_environment_of_the_call(output):
     assert run(output, "server", environment=environment).wait(30) == 128  # the setting is invalid
     assert "PAXOS_RSM_TICK_MS" in written(output)
     assert len(fork_server._servers) == servers, "a new fork server would import everything again"
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_a_parent_that_ends_during_a_request_causes_no_traceback(capfd, output, is_answered):
+    server = fork_server._ForkServer({**os.environ, "PYTHONPATH": str(ROOT)})
+    request = json.dumps([["version"], {}, os.getcwd()]).encode()
+    socket.send_fds(server._control, [request], [output.fileno()] * 3)
+    if is_answered:
+        select.select([server._control], [], [])
+    server._control.close()
+    assert server._process.wait() == 0
+    assert "Traceback" not in capfd.readouterr().err
 
 
 def test_a_dead_process_keeps_its_pid_until_it_is_waited_for(output):
