@@ -1,17 +1,14 @@
 """Takes the bank through the versions of its page."""
 
-import json
-import signal
 from contextlib import closing
 
 import pytest
 
-from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
-from tests.integration.manual.reader import Reader
+from tests.integration.manual.members import Operator
 from tests.integration.services.bank import FILES, copy_example
 from tests.integration.terminal import typed
-from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.integration.waiting import eventually
 from tests.manual import ROOT, all_blocks, blocks
 
 pytestmark = pytest.mark.manual
@@ -21,71 +18,25 @@ ALL_BLOCKS = all_blocks((ROOT / PAGE).read_text("utf-8"))
 REPLAYS, PAUSE_WARNING = (each.text for each in ALL_BLOCKS if each.language == "text")
 
 
-class Operator(Reader):
-    """Edits the bank, and stops and starts its three members."""
-
+class BankOperator(Operator):
     def __init__(self, folder, port):
-        super().__init__(folder, port)
+        super().__init__(folder, port, "bank:Bank")
         copy_example(folder)
-        script, self.generating, starts, export, self.first_calls = ALL_BLOCKS[:5]
-        (folder / script.file).write_text(self.here(script.text))
-        self.shell(export.text)
-        self.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
-        self.lines = {line.split()[2]: line for line in typed(self.here(starts.text))}
-        self.members = {}
 
     def edit(self, *diffs):
-        """Applies each diff to the file that has its old lines, and generates the modules."""
-        for diff in diffs:
-            old, new = (
-                "".join(line[1:] for line in diff.text.splitlines(True) if line[0] in marks)
-                for marks in (" -", " +")
-            )
-            [file] = [self.folder / name for name in FILES if old in (self.folder / name).read_text()]
-            file.write_text(file.read_text().replace(old, new))
-        self.shell(self.generating.text)
-
-    def start_members(self, *names):
-        for name in names:
-            self.members[name], _ = self.start(f"exec {self.lines[name]}")
-
-    def stop_members(self, *names):
-        for name in names:
-            self.members[name].send_signal(signal.SIGINT)
-        assert [self.members[name].wait() for name in names] == [0] * len(names)
-
-    def wait_for_members(self):
-        """Asks from this process, because polling with the command line would slow the members' start."""
-        for port in range(self.port, self.port + 6, 2):
-            with Client(f"127.0.0.1:{port}", timeout_s=TIMEOUT_S) as client:
-                client.query(b"")
-
-    def wait_for_text(self, text):
-        eventually(lambda: text in self.run("paxos-rsm status")[1], f"status with {text!r}")
-
-    def has_equal_states(self):
-        members = json.loads(self.type("paxos-rsm status --digest -w json 2>/dev/null"))
-        return len({(each["applied_slot"], each["digest"]) for each in members}) == 1
-
-    def changed_lines(self, commands):
-        """Types commands that end with ``diff``. Returns the lines that differ."""
-        return [line for line in self.run(*commands)[1].splitlines() if line.startswith(("<", ">"))]
-
-    def upgrade(self, *names):
-        for name in names:
-            self.stop_members(name)
-            self.start_members(name)
-            self.wait_for_members()
+        """Applies the diffs, and generates the modules."""
+        self.apply(diffs, [self.folder / name for name in FILES])
+        self.shell(ALL_BLOCKS[1].text)
 
 
 @pytest.mark.timeout(600)
 def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
-    with PortHolder() as holder, closing(Operator(tmp_path, holder.take_row(6)[0])) as bank:
+    with PortHolder() as holder, closing(BankOperator(tmp_path, holder.take_row(6)[0])) as bank:
         everyone = list(bank.lines)
         bank.edit()
         bank.start_members(*everyone)
         bank.wait_for_members()
-        bank.console(bank.first_calls.text)
+        bank.console(ALL_BLOCKS[4].text)
 
         *fix, refused = blocks(PAGE, begin="## Fix a command", end="## Remove a field")
         eventually(bank.has_equal_states, "equal states")

@@ -111,7 +111,6 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
     reader.read(page, end="## Start")
     reader.read(page, begin="## Test it", end="## Backups")
     script, starts, filling = blocks(page, begin="## Start", end="## Test it")
-    upgrade, expiring = blocks("docs/build/changing-a-raw-machine.md")
 
     def wait_for_all():
         for port in range(reader.port, reader.port + 6, 2):
@@ -123,27 +122,21 @@ def test_a_state_machine_from_its_test_to_a_restored_backup(reader):
         assert member.wait() == 0
 
     (reader.folder / script.file).write_text(reader.here(script.text))
-    members = {line: reader.start(f"exec {line}")[0] for line in typed(reader.here(starts.text))}
+    members = [reader.start(f"exec {line}")[0] for line in typed(reader.here(starts.text))]
     wait_for_all()
     reader.console(filling.text)
 
-    (reader.folder / upgrade.file).write_text(upgrade.text)
-    for line, member in members.items():
-        assert "syntax error" in reader.type("paxos-rsm submit expire")
-        stop(member)
-        members[line], _ = reader.start(f"exec {line}")
-        wait_for_all()
-    output = eventually(lambda: re.match('{"rows.*', reader.type(*typed(expiring.text))), "version 2")
-    assert output[0] in expiring.text
-
     reader.read(page, begin="## Backups")
-    for member in members.values():
+    for member in members:
         stop(member)
     urls = "--listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380"
     reader.start(reader.here(f"exec paxos-rsm server --machine shop:Shop --data-dir restored {urls}"))
     with Client(f"127.0.0.1:{reader.port}", timeout_s=60) as client:
         client.submit(b"insert into offers values ('screw', null)")
-        assert client.query(b"select item from offers order by item") == b'{"rows": [["nut"], ["screw"]]}'
+        assert (
+            client.query(b"select item from offers order by item")
+            == b'{"rows": [["bolt"], ["nut"], ["screw"]]}'
+        )
 
 
 def test_a_state_machine_with_a_running_digest():
