@@ -11,7 +11,7 @@ from tests.integration.clients import check_written, writer
 from tests.integration.load import Load
 from tests.integration.processes import check_one_sentence, ended_server
 from tests.integration.transports import on_both_transports
-from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.integration.waiting import TIMEOUT_S, eventually, status_of
 
 pytestmark = on_both_transports
 
@@ -19,6 +19,11 @@ pytestmark = on_both_transports
 def all_vote(kv):
     """Whether no member is a learner."""
     return not any(each.learner for each in kv.members())
+
+
+def knows_three_voters(server):
+    status = status_of(server)
+    return status is not None and [each.learner for each in status.members] == [False] * 3
 
 
 @pytest.fixture(scope="module")
@@ -54,9 +59,9 @@ def test_one_server_becomes_three(cluster):
         # A member that is added as a voter is promoted automatically.
         kv.member_add(cluster["n3"].peer_url)
         cluster["n3"].start()
-        eventually(lambda: all_vote(kv), "third voter")
+        eventually(lambda: all(map(knows_three_voters, cluster)), "third voter")
 
-        # Three members survive the loss of one.
+        # Three members survive the loss of one, once the other two know that both of them vote.
         cluster["n1"].kill()
         load.wait_for(2)
         cluster["n1"].start()
