@@ -62,6 +62,14 @@ def test_a_block_changes_the_size_of_the_table_at_most_twice(update):
         HeaderDecoder(1000).decode(update * 3 + encode_fields(REQUEST))
 
 
+def test_errors_quote_only_the_start_of_a_long_input():
+    with pytest.raises(HeaderError, match="decoded") as raised:
+        HeaderDecoder(10_000).decode(b"\xff" + b"\xa3" * 5000)
+    late = HeaderDecoder(10_000).decode(encode_fields([(b"key", b""), (b":" + b"a" * 5000, b"")]))
+    assert "pseudo-header" in late.malformed
+    assert max(len(str(raised.value)), len(late.malformed)) < 300
+
+
 def require(holds, message):
     assert holds, message
 
