@@ -146,6 +146,8 @@ def measure_watches(way: str, endpoint: str, count: int, writes: int) -> dict[st
     ours.recv()
     seconds = {"write": asyncio.run(write(endpoint, count, writes)), "watch's delay": ours.recv()}
     process.join()
+    # The leader's pause after these watches must not delay the next case.
+    time.sleep(max(seconds["watch's delay"]))
     return {
         f"{name} p{percent}, ms": 1000 * percentile(sorted(values), percent)
         for name, values in seconds.items()
