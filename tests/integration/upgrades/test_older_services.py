@@ -17,6 +17,7 @@ from tests.compatibility.record import (
 from tests.compatibility.service import MACHINE, sign
 from tests.integration.comparisons import marks
 from tests.integration.upgrades.older_clusters import restored, started
+from tests.integration.waiting import status_now
 
 
 def archives(name, record):
@@ -86,6 +87,6 @@ def test_a_log_with_marks_replays_to_the_same_ids_and_times(new_cluster, with_ma
     assert [line.split()[0] for line in recorded[-3:]] == ["after", "fine", "towing"]
     for server in cluster:
         assert service_marks.tickets(server.endpoint) == recorded
-        assert marks(server)
+        assert marks(server, status_now(server).snapshot_slot)
     later = service_marks.tickets(cluster.endpoints, "new")
     assert len({line.split()[1] for line in later}) == len(recorded) + 3

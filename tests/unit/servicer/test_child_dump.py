@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+from contextlib import suppress
 from itertools import count, repeat
 from types import SimpleNamespace
 
@@ -24,6 +25,15 @@ from paxos_rsm.servicer import child_dump
 pytestmark = pytest.mark.filterwarnings("error")
 
 
+def pipes_and_memory_files():
+    """Leaves out other descriptors, because a library that an earlier test has used may replace one at each fork."""
+    links = set()
+    for each in descriptors():
+        with suppress(FileNotFoundError):
+            links.add(os.readlink(f"/proc/self/fd/{each}"))
+    return {link for link in links if link.startswith(("pipe:", "/memfd:"))}
+
+
 @pytest.fixture
 def children(monkeypatch):
     """The IDs of the children. Afterwards, none is left, nor any of their descriptors."""
@@ -32,11 +42,11 @@ def children(monkeypatch):
         pids.append(real_fork())
         return pids[-1]
 
-    pids, real_fork, before = [], os.fork, descriptors()
+    pids, real_fork, before = [], os.fork, pipes_and_memory_files()
     monkeypatch.setattr(os, "fork", fork)
     yield pids
     assert not [pid for pid in pids if os.path.exists(f"/proc/{pid}")]
-    assert descriptors() <= before
+    assert pipes_and_memory_files() <= before
     assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.failure import Broken
-from paxos_rsm.machines.base import BatchStateMachine, Position
+from paxos_rsm.machines.base import Position
+from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.contract import LoggedCommand
 from paxos_rsm.testing.simulated_machine import Subject, maker_of
@@ -140,7 +141,7 @@ def test_a_raising_query_is_a_breach_only_if_the_workload_has_queries():
 def test_a_wrapped_batch_machine_still_applies_batches():
     recorded = subject(broken.RightInBatches)
     machine = recorded.machine()
-    assert isinstance(machine, BatchStateMachine)
+    assert interfaces_of(machine).batch is machine
     results = machine.apply_batch([b"add x anna", b"take x"], AT)
     assert [machine.encode_result(each) for each in results] == [b"ok", b"anna"]
     assert [each.at.index for each in recorded.commands] == [0, 1]
