@@ -146,7 +146,7 @@ def measure_watches(way: str, endpoint: str, count: int, writes: int) -> dict[st
     ours.recv()
     seconds = {"write": asyncio.run(write(endpoint, count, writes)), "watch's delay": ours.recv()}
     process.join()
-    # The leader's pause after these watches must not delay the next case.
+    # The leader pauses its watches after rerunning many of them. Wait, so that the next case starts without a pause.
     time.sleep(max(seconds["watch's delay"]))
     return {
         f"{name} p{percent}, ms": 1000 * percentile(sorted(values), percent)
