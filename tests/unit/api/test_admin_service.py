@@ -3,6 +3,8 @@
 import logging
 from unittest.mock import AsyncMock, Mock
 
+import pytest
+
 from paxos_rsm import _version
 from paxos_rsm.api.admin_service import AdminService
 from paxos_rsm.config import ServerConfig
@@ -22,6 +24,7 @@ def members_of(status, *fields):
     return [tuple(getattr(member, field) for field in fields) for member in status.members]
 
 
+@pytest.mark.slow
 async def test_the_status_is_complete_with_and_without_a_leader():
     async with staged_cluster() as stages:
         first, second, third = stages

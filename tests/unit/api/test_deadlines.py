@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from paxos_rsm.api.deadlines import TICKS, Deadlines
 from tests.stage import until
 
@@ -19,6 +21,7 @@ class Wait:
         self.lasted_s = asyncio.get_running_loop().time() - self._began
 
 
+@pytest.mark.slow
 async def test_no_wait_ends_before_its_time_whenever_it_began():
     deadlines = Deadlines(LIMIT_S)
     waits = []

@@ -128,6 +128,7 @@ async def test_a_difference_is_explained_with_its_slots_and_the_rarest_method_fi
         assert len(records(caplog, logging.INFO)) == 3
 
 
+@pytest.mark.slow
 async def test_only_the_rarest_methods_are_listed(monkeypatch):
     monkeypatch.setattr(differences, "METHODS_MAX", 1)
     async with staged_cluster(2, TillWithFee) as (first, odd):
@@ -154,6 +155,7 @@ async def test_results_without_a_majority_are_a_problem_but_all_members_stay_rea
         assert not overview.notes
 
 
+@pytest.mark.slow
 async def test_the_error_of_a_digest_reaches_the_status_as_short_valid_text():
     class Broken(Counter):
         def digest(self):
@@ -192,6 +194,7 @@ async def test_a_mark_is_a_routine_entry_that_brings_no_notice_and_keeps_the_ver
         assert stages[1].machine.cluster_version == 1
 
 
+@pytest.mark.slow
 async def test_a_member_that_restarts_before_its_snapshot_of_a_new_version_still_takes_it(monkeypatch):
     async with staged_cluster(3, Versioned) as stages, stages[0].client() as client:
         monkeypatch.setattr(Transport, "least_versions", lambda _: {VERSION: 0})  # as if a member were down
@@ -218,6 +221,7 @@ async def test_a_member_that_restarts_before_its_snapshot_of_a_new_version_still
             await again._stop()
 
 
+@pytest.mark.slow
 async def test_the_store_logs_no_marks_and_has_no_gauges():
     async with staged_cluster(3) as stages:
         await stages[0].call("KV/Put key: 'k'")

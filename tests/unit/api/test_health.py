@@ -8,6 +8,7 @@ import asyncio
 from functools import partial
 from unittest.mock import Mock
 
+import pytest
 from grpc_health.v1 import health_pb2 as pb
 
 from paxos_rsm.api import health as health_module
@@ -140,6 +141,7 @@ async def test_watchers_are_bounded_and_forgotten_when_they_leave(stage, monkeyp
     assert await next_status(await watch(stage)) == SERVING
 
 
+@pytest.mark.slow
 async def test_a_fleet_of_more_than_a_thousand_clients_can_watch(stage):
     watches = [await watch(stage) for _ in range(1_100)]
     assert await next_status(watches[-1]) == SERVING

@@ -45,6 +45,7 @@ class Shift(Replicated):
         return self.lasts() > SHORT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["", "shift"])
 async def test_time_passes_for_queries(name):
     def make_machine():

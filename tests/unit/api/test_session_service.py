@@ -161,6 +161,7 @@ async def test_the_newest_stream_of_a_session_wins(stage):
     assert len(await newer.results(1)) == 1
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_is_cut_off_and_may_come_back():
     async with staged(results_bytes_max=200_000) as stage:
         client = await opened(stage)

@@ -154,6 +154,7 @@ def test_help_does_not_import_grpc_or_run_the_garbage_collector():
     assert spawn("put", "--help", code=code).stdout.endswith(b"False 0\n")
 
 
+@pytest.mark.slow
 def test_help_imports_no_server_or_simulator():
     code = "import atexit, sys; atexit.register(lambda: print(*sys.modules, file=sys.stderr))"
     modules = spawn("--help", code=code).stderr.decode()

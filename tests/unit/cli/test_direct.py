@@ -41,6 +41,7 @@ def test_ask_any_tries_the_next_endpoint_only_if_one_is_unavailable(start):
         ask_any(settings, "Lease/LeaseLeases")
 
 
+@pytest.mark.slow
 def test_a_failed_change_of_access_control_mentions_an_unanswered_attempt(start, monkeypatch):
     monkeypatch.setattr("paxos_rsm.client.transport.endpoints.dialled_first", list)
     first, second = start(2)

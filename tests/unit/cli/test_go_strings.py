@@ -21,6 +21,7 @@ def test_quotes_as_go_does():
         assert unquote(text) == data
 
 
+@pytest.mark.slow
 @given(st.binary())
 def test_no_byte_is_lost_in_quotes(data):
     assert unquote(quote(data)) == data

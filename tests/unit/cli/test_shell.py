@@ -198,6 +198,7 @@ def test_a_terminal_has_ctrl_c_completion_and_a_private_history(terminal, tmp_pa
     assert history.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 def test_without_a_history(tmp_path):
     terminal = Terminal("--no-history", state=tmp_path)
     try:

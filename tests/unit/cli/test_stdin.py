@@ -45,6 +45,7 @@ def test_unread_text_is_found_while_the_pipe_stays_open(monkeypatch, early, late
         assert reading.first_unread() == (early + late).strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "head", "end"),
     [("put k", b"", b""), ("txn", b"", b""), ("shell", b"", b""), ("shell", b"txn\n\n", b"\n")],

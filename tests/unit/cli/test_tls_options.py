@@ -31,6 +31,7 @@ def test_which_connections_use_tls(authority):
         assert getattr(context, "_current", context).verify_mode is mode
 
 
+@pytest.mark.slow
 def test_a_file_that_cannot_be_used(tmp_path):
     missing = tmp_path / "no.crt"
     assert refused("get", "k", "--cacert", str(missing)) == (

@@ -246,6 +246,7 @@ async def awaited(result):
     return await result if inspect.isawaitable(result) else result
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("owner", OWNERS)
 async def test_each_parameter_refuses_what_it_cannot_mean(owner):
@@ -320,6 +321,7 @@ async def test_each_parameter_of_a_recipe_refuses_what_it_cannot_mean(owner, kv,
     assert await accepted_by_recipe(owner, kv, server) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("owner", RECIPES)
 async def test_the_blocking_recipes_refuse_each_invalid_argument(owner, server):
     def program(kv):

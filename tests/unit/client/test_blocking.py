@@ -120,6 +120,7 @@ async def test_a_lease_holds_keys_and_reports_its_revocation_as_a_loss(server):
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_lock_reports_the_loss_of_its_lease_and_can_be_acquired_again(server):
     def work(kv):
         lock = kv.lock("l", ttl_s=2)

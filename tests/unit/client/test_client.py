@@ -168,6 +168,7 @@ async def test_an_async_client_belongs_to_one_loop(kv):
     assert await kv.get("k")
 
 
+@pytest.mark.slow
 async def test_a_client_that_was_closed_with_its_loop_may_be_closed_in_another(server):
     kv = AsyncClient(server.endpoint, timeout_s=30)
     await in_thread(asyncio.run, kv.lock("job").acquire())

@@ -69,6 +69,7 @@ async def test_endpoints_are_refreshed_on_connecting_at_most_once_per_interval(s
         assert len(one.calls_of("MemberList") + two.calls_of("MemberList")) == 1, "the second comes too soon"
 
 
+@pytest.mark.slow
 async def test_close_leaves_nothing_behind(server, monkeypatch):
     """The server's fixture checks that no task and no unread exception is left."""
     monkeypatch.setattr(core, "CLOSE_S", 0.1)  # the server does not answer at the end

@@ -48,6 +48,7 @@ async def test_close_in_another_thread_waits_for_work(server, kv, call):
     assert not await kv.leases()
 
 
+@pytest.mark.slow
 @each_call
 async def test_work_may_close_its_client(server, kv, call):
     def program(client):
@@ -63,6 +64,7 @@ async def test_work_may_close_its_client(server, kv, call):
     assert not await kv.leases()
 
 
+@pytest.mark.slow
 @each_call
 async def test_sys_exit_in_work_ends_the_call_and_not_the_client(server, call):
     def program(client):
@@ -73,6 +75,7 @@ async def test_sys_exit_in_work_ends_the_call_and_not_the_client(server, call):
     await run(server, program)
 
 
+@pytest.mark.slow
 @each_call
 @pytest.mark.parametrize("work", [forever, lambda *given: forever(*given)])
 async def test_a_coroutine_function_is_refused(server, call, work):
@@ -83,6 +86,7 @@ async def test_a_coroutine_function_is_refused(server, call, work):
     await run(server, program)
 
 
+@pytest.mark.slow
 async def test_a_thread_that_is_slow_to_start_does_not_block_the_client(server, monkeypatch):
     starting, may_start, start = threading.Event(), threading.Event(), threading.Thread.start
 
@@ -107,6 +111,7 @@ async def test_a_thread_that_is_slow_to_start_does_not_block_the_client(server, 
     assert order == ["get", "work"]
 
 
+@pytest.mark.slow
 async def test_work_is_not_started_after_the_client_began_to_close(server, monkeypatch):
     """The second thread can start only after the first has ended, and the first closes the client."""
     start, locks = threading.Thread.start, []
@@ -130,6 +135,7 @@ async def test_work_is_not_started_after_the_client_began_to_close(server, monke
     assert len(locks) == 1
 
 
+@pytest.mark.slow
 async def test_a_thread_that_cannot_start_ends_the_call(server, monkeypatch):
     start = threading.Thread.start
 
@@ -230,6 +236,7 @@ async def test_signals_and_exit_let_the_work_finish_unless_ctrl_c_comes_twice(se
         assert not await kv.leases()
 
 
+@pytest.mark.slow
 async def test_work_that_would_wait_for_its_own_lock_is_refused(server):
     def program(client):
         with pytest.raises(InvalidArgument, match="itself"):
@@ -238,6 +245,7 @@ async def test_work_that_would_wait_for_its_own_lock_is_refused(server):
     await run(server, program)
 
 
+@pytest.mark.slow
 async def test_an_exception_after_the_client_has_closed_is_logged(server, caplog):
     def program(client):
         def work(_):

@@ -118,6 +118,7 @@ async def test_a_transaction_may_have_128_operations_by_default(stage):
     assert len(txn.responses) == 128
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 199])
 @pytest.mark.parametrize("kind", ["range", "put"])
 async def test_the_limit_of_transactions_is_the_one_that_the_log_has_set(stage, kind, limit):

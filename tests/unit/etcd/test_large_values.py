@@ -34,6 +34,7 @@ async def write_etcd_backup(machine):
         await hash_of(writer.pages())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_compacted", [False, True])
 @pytest.mark.parametrize("read", [take_snapshot, take_digest, hash_keys, write_etcd_backup])
 async def test_reading_the_whole_store_needs_a_fraction_of_its_memory(read, is_compacted):
@@ -51,6 +52,7 @@ async def test_reading_the_whole_store_needs_a_fraction_of_its_memory(read, is_c
     assert peak_bytes < machine.state_bytes / 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 async def test_the_size_of_batches_changes_no_snapshot_backup_or_hash(seed, monkeypatch):
     machine, rnd = KeyValueMachine(KvCodec()), random.Random(seed)

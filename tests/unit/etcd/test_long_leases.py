@@ -24,6 +24,7 @@ def after(frame):
     return sessions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("objects", [{}, {"visits": Counter}])
 async def test_any_server_reports_the_real_remainder_under_a_new_leader(objects, monkeypatch):
     monkeypatch.setattr(store_leases, "AGE_RULES", AgeRules(checkpoint_ms=500))

@@ -201,6 +201,7 @@ async def test_invalid_requests_are_refused_with_etcds_status_and_message(stage)
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("garbage", [b"\xff" * 40, b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05abc", b"\x12" * 3])
 async def test_every_method_refuses_what_does_not_parse(stage, garbage):
     for method in METHODS:

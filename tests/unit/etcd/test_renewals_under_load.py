@@ -50,6 +50,7 @@ def armings(stage):
     return {lease.id: lease.armed for lease in stage.machine.leases()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", ["", "root"])
 async def test_a_new_leader_rearms_a_lease_and_then_renews_it_in_memory(cluster, token):
     _, successor, follower = cluster
@@ -81,6 +82,7 @@ async def test_a_lease_in_a_recovered_entry_is_rearmed(cluster):
     assert armings(successor) == {7: 4, 8: 3}
 
 
+@pytest.mark.slow
 async def test_bulk_data_and_renewals_wait_for_the_rearming(cluster):
     _, successor, _ = cluster
     lose(successor, Accepted)
@@ -94,6 +96,7 @@ async def test_bulk_data_and_renewals_wait_for_the_rearming(cluster):
     assert armings(successor) == {7: 2}
 
 
+@pytest.mark.slow
 async def test_a_renewal_that_waits_for_the_log_is_retried_in_memory(cluster):
     leader, successor, follower = cluster
     lose(leader, HeartbeatReply, Forward)
@@ -104,6 +107,7 @@ async def test_a_renewal_that_waits_for_the_log_is_retried_in_memory(cluster):
     assert (await renewal, follower.etcd._own.in_flight) == (60, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease", [7, 8])
 async def test_a_lagging_follower_answers_with_the_leaders_ttl(cluster, lease):
     leader, _, follower = cluster
@@ -113,6 +117,7 @@ async def test_a_lagging_follower_answers_with_the_leaders_ttl(cluster, lease):
     assert (await renew(follower, lease), armings(follower)) == (10, {7: 1})
 
 
+@pytest.mark.slow
 async def test_a_lagging_follower_renews_no_revoked_lease(cluster):
     leader, _, follower = cluster
     lose(follower, Accept, CatchUpReply)
@@ -134,6 +139,7 @@ async def test_a_lease_may_be_replaced_during_the_poll(cluster):
     assert await renewal == 10
 
 
+@pytest.mark.slow
 async def test_a_lagging_follower_cannot_bypass_access_control(cluster):
     leader, other, follower = cluster
     lose(follower, Accept, CatchUpReply)
@@ -144,6 +150,7 @@ async def test_a_lagging_follower_cannot_bypass_access_control(cluster):
     assert await renew(follower) is None
 
 
+@pytest.mark.slow
 async def test_a_second_request_answers_a_renewal_whose_first_reply_is_late(cluster):
     leader, _, follower = cluster
     await leader.call("Lease/LeaseGrant TTL: 6 ID: 8")
@@ -155,6 +162,7 @@ async def test_a_second_request_answers_a_renewal_whose_first_reply_is_late(clus
     assert await renewal == 6
 
 
+@pytest.mark.slow
 async def test_a_lagging_follower_also_answers_through_a_relay(cluster):
     leader, relay, follower = cluster
     asyncio.get_running_loop().network.separate([leader.host], [follower.host])

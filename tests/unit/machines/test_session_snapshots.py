@@ -107,6 +107,7 @@ def test_a_snapshot_never_takes_slots_back_and_is_of_a_cluster_with_the_same_lim
         restored(Diary, old, session_results_max=5)
 
 
+@pytest.mark.slow
 def test_a_damaged_snapshot_is_refused_and_nothing_is_served_from_it():
     log, _ = with_three_sessions(Diary())
     stream = b"".join(log.sessions.snapshot())
@@ -189,6 +190,7 @@ def drawn_frame(rnd):
     return commands_frame(session, rnd.choice((0, 1, 1, 1, 2, 3, 4, 5)), rnd.randrange(7), commands)
 
 
+@pytest.mark.slow
 def test_a_server_that_restored_answers_like_one_that_applied_everything():
     executed = 0
     for seed in range(100):

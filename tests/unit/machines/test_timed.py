@@ -67,6 +67,7 @@ async def test_an_earlier_deadline_overtakes_a_later_one_and_wakes_a_waiting_que
             assert await stage.server.submit(b"done %d" % number) == b"ok"
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize(("ahead_ms", "calls"), [(-math.inf, 4), (-0.5, 4), (0, 4), (math.inf, 0)])
 async def test_a_deadline_that_stays_due_runs_once_a_second(ahead_ms, calls):

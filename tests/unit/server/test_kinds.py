@@ -55,6 +55,7 @@ def capabilities(loop):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "kind", "interfaces"), KINDS.values(), ids=KINDS)
 def test_simulate_and_a_server_see_the_same_capabilities(make, kind, interfaces):
     async def in_a_server():
@@ -104,6 +105,7 @@ async def test_a_server_looks_only_for_reserved_names(base, command):
     assert missed <= reserved_in_the_manual()
 
 
+@pytest.mark.slow
 def test_simulate_looks_only_for_reserved_names():
     spy, missed = spying(WorkQueue)
     simulate(spy, lambda rnd: rnd.randbytes(3), seeds=1, events=300, hash_seeds=())

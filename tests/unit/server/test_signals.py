@@ -27,6 +27,7 @@ print("ended in order")
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protection", ["", "nohup"])
 def test_a_closed_terminal_ends_the_process_unless_nohup_protects_it(protection):
     """SIGHUP from another process means reload. SIGHUP from a closed terminal means stop."""

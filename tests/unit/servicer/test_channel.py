@@ -35,6 +35,7 @@ async def status_of(calling):
     return raised.value.code().name
 
 
+@pytest.mark.slow
 async def test_a_query_waits_until_its_deadline(till, simulated_loop):
     waiting, began = asyncio.create_task(till.Get(Entry(cents=1))), simulated_loop.time()
     assert await status_of(till.Get(Entry(cents=1), timeout=15)) == "DEADLINE_EXCEEDED"
@@ -68,6 +69,7 @@ async def test_listed_metadata_arrives_and_mistakes_are_refused(till, stage):
         till.Add({"cents": 1})
 
 
+@pytest.mark.slow
 async def test_the_members_say_which_methods_are_queries_and_are_asked_again_after_a_minute(stage):
     async def sent_as():
         sent.clear()

@@ -38,6 +38,7 @@ async def follow(till):
         _ = [each async for each in till.Follow(Entry(cents=3))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_embedded", [False, True])
 async def test_commands_waiting_queries_and_streams_count_once(is_embedded):
     async with staged_cluster(3, Strict) as stages, stages[1].client() as client:

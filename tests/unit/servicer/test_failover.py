@@ -195,6 +195,7 @@ def test_a_refusal_is_passed_on_only_if_nothing_may_have_run(members, refusal):
     assert refusal.code().name in error.details()
 
 
+@pytest.mark.slow
 def test_no_sequence_of_failures_denies_an_attempt_that_may_have_run(members):
     rng = Random(0)
     for _ in range(200):

@@ -19,6 +19,7 @@ def read(text, **options):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_every_message_survives_both_spellings(seed):
     rng = Random(seed)

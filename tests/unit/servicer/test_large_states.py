@@ -25,6 +25,7 @@ def add(stage, cents=1):
     return stubs.TillStub(ServiceChannel(stage.server)).Add(Entry(cents=cents))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_snapshot_in_batches_has_the_bytes_of_one_message(seed):
     rng, till = Random(seed), Till()
@@ -102,6 +103,7 @@ async def hashed(stage):
     await stage.call("Maintenance/Hash")
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("fails", [False, True])
 @pytest.mark.parametrize("work", [snapshot, backup, hashed])
@@ -154,6 +156,7 @@ async def test_an_embedded_server_does_not_fork_and_only_an_own_digest_is_compar
         assert ("dump_in_child" in stage.server._replica_loop.replica.states.excuse) != has_digest
 
 
+@pytest.mark.slow
 def test_a_channel_does_not_load_the_server():
     code = "import sys; from paxos_rsm.grpcio import ServiceChannel; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()

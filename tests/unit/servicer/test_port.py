@@ -131,6 +131,7 @@ async def test_a_query_that_cannot_get_a_new_time_becomes_unavailable(stage):
     assert await call(stage, GET, timeout_s=60) == "UNAVAILABLE"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits_first_s", [0, 12])
 async def test_an_unsent_command_becomes_unavailable_without_a_leader_whatever_its_deadline(waits_first_s):
     async with staged(Till(), unary_in_flight_max=1) as stage:

@@ -128,6 +128,7 @@ def test_an_event_takes_one_page():
     assert caller.pages == [[], [0], [1, 2]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_watch_misses_and_repeats_nothing_on_changing_members(seed):
     rnd, feed, caller, sent = Random(seed), noticed(Feed()), Caller(), []

@@ -46,6 +46,7 @@ async def test_work_that_is_cancelled_at_once_never_runs(factory, start):
     assert getcoroutinestate(coroutine) == CORO_CLOSED
 
 
+@pytest.mark.slow
 def test_code_that_runs_in_the_loop_of_a_program_starts_no_task_directly():
     direct = re.compile(r"(asyncio|loop|loop\(\))\.(create_task|ensure_future)\(")
     found = [

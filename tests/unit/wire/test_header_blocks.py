@@ -74,6 +74,7 @@ def require(holds, message):
     assert holds, message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_shortcut_gives_the_fields_and_refusals_of_the_library(seed):
     rng = Random(seed)

@@ -31,6 +31,7 @@ def test_a_value_that_no_header_can_carry_is_refused():
         encode_metadata([("key", "größer")])
 
 
+@pytest.mark.slow
 @given(st.text("aZ %\n\t\x7fé☺😈\ud800"))
 def test_a_status_message_survives_a_round_trip_as_ascii(text):
     value = encode_message(text)

@@ -44,6 +44,7 @@ def test_old_backups_are_removed_after_a_new_one_is_saved(server, directory):
     assert set(os.listdir(directory)) == {new.name, OLD[2], "paxos-mine.db", "notes.txt", "LOCK"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("difference", "stays"),
     [
@@ -70,6 +71,7 @@ def test_only_earlier_backups_of_the_same_cluster_are_removed(server, tmp_path, 
     assert old.exists() == (old.name in result.stderr) == stays
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moves", [1, 100])
 def test_backups_from_before_a_member_was_replaced_are_removed(server, tmp_path, moves):
     """The incarnation that the old backup names is now among the removed ones, so it is still the same cluster."""

@@ -129,6 +129,7 @@ def test_move_leader_works_through_any_server_by_default_by_name_and_by_id(start
     assert '"RaftTerm" : ' in run("move-leader", "-w", "fields").stdout
 
 
+@pytest.mark.slow
 def test_move_leader_adds_the_cause_of_a_failure(start):
     _, second, third = start(3)
     asyncio.run(second.set_leader(False))

@@ -23,6 +23,7 @@ class Streaming(Counter):
         return map(bytes, [self.dump()])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cls", "dumps"), [(Counter, 1), (Yielding, 1), (Streaming, 2)])
 def test_a_follower_dumps_once_unless_it_streams(start, tmp_path, cls, dumps):
     stages = start(2, make_machine=cls)

@@ -201,6 +201,7 @@ def test_positions_that_match_nothing_are_errors():
     assert "such as 41.0" in replay("--skip 3", 128).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", RAISED)
 def test_an_exception_shows_its_command_and_its_frame(command, monkeypatch):
     write(SLOTS | {6: [frame(6, command, b"e")]})

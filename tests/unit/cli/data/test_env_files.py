@@ -12,6 +12,7 @@ def imported(text, *flags):
     return shown("export", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_name_chooses_the_format_and_other_formats_keep_theirs(server, tmp_path, encoding):
     files = {
@@ -33,6 +34,7 @@ def test_a_similar_name_is_not_read_as_env(server, tmp_path, name):
     assert "JSON" in refused("import", str(tmp_path / name), code=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_quotes_and_comments_are_read_and_variables_are_not_expanded(server, monkeypatch, end):
     monkeypatch.setenv("OUTER", "leaked")

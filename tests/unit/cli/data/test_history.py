@@ -33,6 +33,7 @@ def test_a_long_history_takes_few_reads(server):
     assert len(queried(server)) < 30
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_agrees_with_a_model_for_any_limit_and_compaction(server, seed):
     random, changes, exists = Random(seed), [], False

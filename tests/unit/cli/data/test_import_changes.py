@@ -73,6 +73,7 @@ def test_downloads_no_value_of_another_key(server, others):
     assert b"foreign" not in b"".join(responses)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "value"), [(600, ""), (50, "x" * 60_000)], ids=["many", "large"])
 def test_builds_no_transaction_far_beyond_the_limits(server, monkeypatch, count, value):
     def measured(client, kind, request):

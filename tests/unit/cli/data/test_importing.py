@@ -95,6 +95,7 @@ def test_a_lease_that_appears_meanwhile_stops_the_import_and_a_repetition_comple
     assert run("import", "-", stdin=numbered(200)).output == "72 created, 0 updated, 128 unchanged\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "count", "is_atomic"),
     [

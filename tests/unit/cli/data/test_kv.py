@@ -93,6 +93,7 @@ def test_an_argument_that_is_no_utf8_comes_through(server):
 # ---- get -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_get_prints_the_keys_that_its_options_select(filled):
     for line, output in {
         "a": "a\n1\n",
@@ -404,6 +405,7 @@ def test_every_ttl_takes_days(server, line):
     assert [each.lease_grant.TTL for each in submitted(server) if each.HasField("lease_grant")] == [129_600]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_terminal", [True, False])
 def test_only_a_terminal_gets_hints(server, monkeypatch, has_terminal):
     if has_terminal:

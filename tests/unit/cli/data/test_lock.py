@@ -118,6 +118,7 @@ def test_a_timeout_limits_only_the_wait(server, runs):
     assert run("lock", "--timeout", "0", "l", "8").exit_code == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["--timeout=0", "--timeout=2", "--every=1h"])
 def test_a_missing_quorum_or_server_is_not_a_held_lock(start, runs, option):
     server, *others = start(3)
@@ -166,6 +167,7 @@ def test_one_caller_runs_in_each_interval_even_if_the_command_fails(server, runs
     assert (runs, list(stored(server))) == (["missing", "3"], [b"l/last"])
 
 
+@pytest.mark.slow
 def test_a_caller_waits_for_a_run_and_repeats_it_if_its_machine_dies(server, runs):
     """The first run did not finish, and the holder does not renew its lease. The next caller runs after it expires."""
     run("lock", "--every", "1000w", "l", "missing")

@@ -55,6 +55,7 @@ def test_a_concurrent_write_is_never_lost(server, change, overwrites):
     assert stored(server) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "count", "fits"),
     [

@@ -66,6 +66,7 @@ def test_death_by_a_signal_becomes_128_plus_its_number():
     assert [exit_status(code) for code in (0, 7, -15)] == [0, 7, 143]
 
 
+@pytest.mark.slow
 async def test_runs_a_command_to_its_end():
     environment = child_environment("LOCK", {"REV": 5})
     code = "import os, sys; sys.exit(int(os.environ['PAXOS_RSM_LOCK_REV']) + 2)"
@@ -74,6 +75,7 @@ async def test_runs_a_command_to_its_end():
         await run_command(["no-such-command-anywhere"], environment)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stubborn", [False, True])
 @pytest.mark.parametrize("has_guardian", [True, False])
 async def test_cancelling_run_command_ends_the_process(stubborn, has_guardian, monkeypatch, capfd):

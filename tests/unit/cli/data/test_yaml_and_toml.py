@@ -57,6 +57,7 @@ def test_toml_integers_become_decimal_and_dates_iso(server):
     }
 
 
+@pytest.mark.slow
 def test_an_invalid_file_is_refused_with_its_cause(server):
     doublings = "".join(f"a{level + 1}: &a{level + 1} [*a{level}, *a{level}]\n" for level in range(40))
     yaml = {

@@ -18,6 +18,7 @@ class Silent(Tally):
         return b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "writes", [0, pytest.param(30, marks=pytest.mark.slow), pytest.param(1000, marks=pytest.mark.slow)]
 )

@@ -203,6 +203,7 @@ def test_a_dead_leader_an_unstarted_member_and_a_nearly_full_store_are_all_repor
     assert len(done.stdout.splitlines()) == 2 * len(expected), "there is no other problem"
 
 
+@pytest.mark.slow
 def test_the_commands_that_the_doctor_shows_at_a_reached_quota_free_space(start):
     def compacts():
         """Runs the command in the report."""
@@ -307,6 +308,7 @@ def test_status_and_doctor_say_that_a_server_waits_for_a_snapshot(start, is_alon
         assert not any(wrong in said for wrong in ("started", "advertises", "does not hear", "of 5"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_leases", [True, False])
 def test_leases_are_named_if_they_fill_the_store(start, with_leases):
     (server,) = start(1, quota_backend_bytes=1 << 20)

@@ -138,6 +138,7 @@ async def move(servers, to=None, timeout_s=LONG_S):
     return await move_leader([server.endpoint for server in servers], to, timeout_s)
 
 
+@pytest.mark.slow
 async def test_move_leader_targets_the_named_member_or_the_most_current_voter(start_server):
     servers = [await start_server() for _ in range(4)]
     servers[0].says("Status", status(1, "leader", decided_slot=9))

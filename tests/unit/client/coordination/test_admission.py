@@ -25,6 +25,7 @@ async def kv(stage, monkeypatch, request):
         yield client.namespace("app/")
 
 
+@pytest.mark.slow
 async def test_a_semaphore_admits_the_next_whichever_holder_leaves(kv):
     await kv.put("s/1", "no place")  # below the name, but not a queue entry
     locks = await queued([kv.semaphore("s", 3) for _ in range(7)])
@@ -42,6 +43,7 @@ async def test_each_caller_applies_its_own_limit(kv):
     assert await holders(locks) == [0, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [1, 64])
 async def test_readers_and_writers_are_served_in_order(kv, monkeypatch, page):
     """Consecutive readers hold together. When the waiting writer 6 gives up, reader 7 joins the readers."""
@@ -59,6 +61,7 @@ async def test_a_plain_lock_is_a_writer(kv):
         assert not await kv.read_write_lock("l").read().try_acquire()
 
 
+@pytest.mark.slow
 async def test_a_reader_that_asks_for_the_write_lock_is_refused_unless_it_has_a_timeout(kv, stage):
     rw_lock = kv.read_write_lock("l")
     async with rw_lock.read(), rw_lock.read():

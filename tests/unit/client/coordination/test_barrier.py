@@ -45,6 +45,7 @@ async def other(start_server):
         yield client
 
 
+@pytest.mark.slow
 async def test_parties_pass_together_in_the_order_of_arrival_and_leave_no_keys(kv):
     """``wait`` returns each party's index in the order of arrival."""
     barrier = kv.namespace("app/").barrier("b", 3)
@@ -81,6 +82,7 @@ async def test_a_slow_party_of_the_last_round_does_not_count_again(kv):
     assert await asyncio.gather(await arrive(barrier), barrier.wait()) == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["timeout", "cancelled", "closed", "died"])
 async def test_a_party_that_is_gone_does_not_count(kv, other, how):
     if how == "died":
@@ -102,6 +104,7 @@ async def test_a_party_that_is_gone_does_not_count(kv, other, how):
     assert await is_empty(kv)
 
 
+@pytest.mark.slow
 async def test_a_party_whose_time_ends_as_the_barrier_opens_either_passes_or_does_not_count(kv, other):
     """The second party arrives 0 to 11 ms before the first times out. Both must get the same outcome."""
     outcomes = set()
@@ -179,6 +182,7 @@ async def test_a_party_enters_again_after_a_deleted_key_and_after_an_outage(kv, 
     assert sorted(await asyncio.gather(first, barrier.wait())) == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away_s", [1, 10])
 @pytest.mark.parametrize("is_compacted", [False, True])
 async def test_a_party_that_was_cut_off_learns_that_it_has_passed(kv, server, other, away_s, is_compacted):

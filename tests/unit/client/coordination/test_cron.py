@@ -111,6 +111,7 @@ async def test_the_first_run_is_at_the_next_scheduled_time(fleet, clock):
     assert times(fleet) == ["01 02:31"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("back", "options", "expected"),
     [
@@ -160,6 +161,7 @@ async def test_an_interrupted_run_is_repeated_after_max_delay(fleet, clock):
     assert times(fleet) == ["01 02:30", "01 02:30"]
 
 
+@pytest.mark.slow
 async def test_a_clock_that_was_far_ahead_does_not_stop_the_job(fleet, clock):
     for at in ("2037-01-05 02:29:59", "2027-01-01 02:29:59"):
         await run_briefly(fleet, clock, at, "30 2 * * *")

@@ -42,6 +42,7 @@ async def test_wait_ignores_keys_that_are_not_members_and_ends_on_timeout_or_lea
         await waiting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["delete", "revoke", "overwrite"])
 async def test_a_member_whose_key_is_lost_registers_again_as_the_newest_member(kv, how):
     async with kv.group("g", "a", value="1") as group, kv.group("g", "b"):

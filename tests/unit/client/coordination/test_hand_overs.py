@@ -61,6 +61,7 @@ def contender(kv, kind):
     return kv.lock("l", ttl_s=TEST_S_MAX) if kind == "w" else kv.semaphore("l", int(kind), ttl_s=TEST_S_MAX)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_timers")
 @pytest.mark.parametrize("reconnects", [False, True])
 @pytest.mark.parametrize(
@@ -101,6 +102,7 @@ async def test_a_user_with_permissions_below_the_name_is_woken_once(stage, woken
         assert woken.count(last._core.watches) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_timers")
 async def test_clients_that_take_turns_get_one_response_for_each_hand_over(clients, woken):
     responses = []
@@ -115,6 +117,7 @@ async def test_clients_that_take_turns_get_one_response_for_each_hand_over(clien
     assert responses[30] - responses[12] == 30 - 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hold_s", [0.3, 0.7])
 async def test_a_queue_that_moves_unseen_is_not_read_again(clients, monkeypatch, hold_s):
     reads = Mock(side_effect=RemoteKv.read)

@@ -83,6 +83,7 @@ ENDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ENDS)
 async def test_each_end_sets_lost_and_frees_the_lock(kv, stage, end):
     """Each kind of hold is tried with its own or the caller's lease, before or after it watches its key."""
@@ -199,6 +200,7 @@ async def test_a_queued_waiter_outlasts_an_outage(kv, stage):
     await waiting
 
 
+@pytest.mark.slow
 async def test_resigning_ends_a_campaign(kv, stage):
     holder, candidate = await holding(kv, "election"), kv.election("l")
     waiting = await begin(candidate.campaign("me"))
@@ -242,6 +244,7 @@ async def test_a_failing_callback_does_not_keep_the_key(kv, stage, caplog):
 # ---- max_hold_s ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "reader"])
 async def test_a_hold_ends_after_max_hold_s(kv, stage, caplog, kind, is_shared):
@@ -286,6 +289,7 @@ async def test_permissions_below_the_name_suffice(stage):
         assert holders[1].held
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["UserDelete name: 'ann'", "UserRevokeRole name: 'ann' role: 'r'"])
 @pytest.mark.usefixtures("kv")
 async def test_a_holder_that_loses_its_rights_stops_and_lets_the_lock_expire(stage, line):
@@ -328,6 +332,7 @@ async def test_a_timeout_without_an_answer_from_a_server_is_not_reported_as_busy
         stage.release()
 
 
+@pytest.mark.slow
 async def test_a_full_store_is_named_and_logged_once(caplog):
     async with (
         staged(quota_backend_bytes=100_000, auto_compaction_retention="0") as stage,
@@ -349,6 +354,7 @@ async def test_a_full_store_is_named_and_logged_once(caplog):
         assert await waiting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [None, 0, 0.5])
 async def test_locks_and_elections_refuse_the_name_of_a_group(kv, stage, timeout_s):
     async with kv.group("g", "w1"):
@@ -377,6 +383,7 @@ async def test_an_owner_that_resembles_a_member_still_excludes(kv):
             await kv.lock("l").acquire(timeout_s=2)
 
 
+@pytest.mark.slow
 async def test_a_failed_release_is_logged_by_a_block_and_raised_by_release(kv, stage, caplog):
     async with kv.lock("l", ttl_s=TTL_S):
         stage.hold()  # the server commits nothing until stage.release()

@@ -183,6 +183,7 @@ async def test_a_timeout_during_an_outage_blames_the_server(kv, stage):
     stage.release()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_unrelated_key", [False, True])
 @pytest.mark.parametrize("limit", [1, 3])
 async def test_try_acquire_writes_a_key_only_if_it_gets_a_permit(kv, stage, limit, has_unrelated_key):

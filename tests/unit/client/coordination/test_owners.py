@@ -130,6 +130,7 @@ async def test_a_block_releases_what_it_has_acquired_again(kv, stage):
     assert not keys(stage)
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("ending", ["busy", "refused", "wrong timeout", "cancelled", "released", "lost"])
 async def test_a_caller_whose_attempt_is_over_cannot_release_the_hold_of_another(kv, ending):
@@ -216,6 +217,7 @@ async def test_a_block_does_not_wait_for_itself_through_another_object(kv, caplo
     assert "'m' is held by this caller" in caplog.text
 
 
+@pytest.mark.slow
 async def test_threads_share_a_semaphore_and_pass_their_holds_to_helpers(server):
     def work(kv):
         semaphore, all_in = kv.semaphore("s", 3), threading.Barrier(3)
@@ -264,6 +266,7 @@ async def test_a_thread_that_lost_the_lock_never_sees_the_next_token(server):
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_blocking_lock_decorates_plain_functions_but_no_coroutines_or_generators(server):
     def work(kv):
         report = kv.lock("l", timeout_s=0)(lambda text: text)
@@ -277,6 +280,7 @@ async def test_a_blocking_lock_decorates_plain_functions_but_no_coroutines_or_ge
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server):
     def body():
         yield "target"
@@ -298,6 +302,7 @@ async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server)
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_block_that_outlives_its_client_reports_a_loss_and_no_failed_call(server):
     def work(raise_if_lost):
         kv = Client(server.endpoint, timeout_s=30)
@@ -579,6 +584,7 @@ async def token_from(lock):
     return await lock.acquire()
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("way", ["owner", "child", "token", "stack"])
 async def test_the_release_of_a_lost_hold_cancels_the_refused_release(kv, stage, way):
@@ -623,6 +629,7 @@ async def test_a_surplus_release_does_not_count_for_later_holds(kv, stage):
             await semaphore.release(token=token)
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("wrap", [asyncio.shield, partial(asyncio.wait_for, timeout=5)])
 @pytest.mark.parametrize("is_writer", [False, True])

@@ -164,6 +164,7 @@ async def test_a_process_gets_only_partitions_of_its_own_list(fleet):
     assert sorted(run.subject for run in fleet.running) == list(range(1, 9))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["job/members/plan", "job/members/", "job/partitions/1/", "job/"])
 async def test_deleted_keys_come_back(fleet, kv, prefix):
     for name in "ab":
@@ -178,6 +179,7 @@ async def test_deleted_keys_come_back(fleet, kv, prefix):
         assert (await kv.get(run.lock.key)).create_revision == run.token
 
 
+@pytest.mark.slow
 async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, server, caplog):
     fleet.start("a", "run_partitions", range(12))
     await until_shares(fleet, a=12)
@@ -187,6 +189,7 @@ async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, server, capl
     assert "partitions/" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_peer", [False, True])
 async def test_after_a_loss_only_the_partition_of_slow_work_waits(kv, fleet, has_peer):
     """After the lease is revoked, the work of partition 0 does not return. The other three start again."""
@@ -234,6 +237,7 @@ async def test_closing_waits_for_work_of_a_lost_lease(fleet, kv):
     assert (len(fleet.runs), fleet.running) == (1, [])
 
 
+@pytest.mark.slow
 async def test_work_continues_while_the_plan_cannot_be_written(fleet, kv, monkeypatch):
     async def refuse(*_, **__):
         raise ResourceExhausted("the store is full")

@@ -49,6 +49,7 @@ async def test_the_call_returns_when_work_returns_and_leaves_nothing(kv):
     assert not await kv.leases()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["close", "cancel"])
 async def test_the_lock_stays_valid_until_work_has_returned(fleet, end):
     fleet.stop_s = 7  # longer than the lease
@@ -76,6 +77,7 @@ async def test_the_lock_stays_valid_until_work_has_returned(fleet, end):
     fleet.stop_s = 0
 
 
+@pytest.mark.slow
 async def test_work_that_does_not_stop_loses_its_lock_after_the_grace(fleet, caplog):
     fleet.stop_s = 20
     first = await two_candidates(fleet, grace_s=3)
@@ -105,6 +107,7 @@ async def test_after_a_loss_it_campaigns_again_when_work_has_returned(fleet, kv,
     fleet.stop_s = 0
 
 
+@pytest.mark.slow
 async def test_work_that_returns_because_of_a_loss_does_not_end_the_call(kv):
     tokens = []
 
@@ -174,6 +177,7 @@ async def test_work_may_close_its_client(kv, call):
         await call(kv, work)
 
 
+@pytest.mark.slow
 @each_call
 async def test_closing_ends_a_call_that_reaches_no_server(kv, server, call):
     await server.stop()
@@ -207,6 +211,7 @@ async def test_a_lambda_must_return_a_coroutine(kv, call):
         await call(kv, lambda *_: None)
 
 
+@pytest.mark.slow
 @each_call
 async def test_a_call_needs_permissions_only_below_its_name_and_raises_without_them(call):
     async with staged() as stage:

@@ -17,6 +17,7 @@ from tests.unit.client.programs import run as run_program
 from tests.unit.client.threads import run
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("simulated_loop", "kv")
 async def test_permissions_below_the_name_suffice_and_a_view_outlives_their_loss(stage, caplog):
     async with ann(stage) as (kv, as_root):
@@ -38,6 +39,7 @@ async def test_permissions_below_the_name_suffice_and_a_view_outlives_their_loss
         assert view == {"k": b"2"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("simulated_loop", "kv")
 async def test_a_view_that_does_not_wait_warns_once_of_a_missing_permission_and_loads_with_it(stage, caplog):
     async with ann(stage) as (kv, as_root):
@@ -77,6 +79,7 @@ async def test_threads_read_whole_transactions_while_keys_come_and_go(server):
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_callback_may_raise_and_may_use_the_client_and_the_view(server, caplog):
     def work(kv):
         seen = queue.Queue()
@@ -106,6 +109,7 @@ async def test_a_callback_may_raise_and_may_use_the_client_and_the_view(server, 
     assert caplog.text.count("ZeroDivisionError") == 2
 
 
+@pytest.mark.slow
 async def test_a_dropped_view_stops_following(server):
     def work(kv):
         view = kv.view("f/")
@@ -117,6 +121,7 @@ async def test_a_dropped_view_stops_following(server):
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_threads_meet_in_a_group_and_at_a_barrier_and_update_with_the_client(server):
     def work(kv):
         barrier = kv.barrier("b", 3)

@@ -156,6 +156,7 @@ async def test_without_a_server_there_is_no_view(kv, server):
         await kv.view("f/", timeout_s=1)
 
 
+@pytest.mark.slow
 async def test_a_view_that_does_not_wait_starts_in_an_outage_and_loads_later(kv, server, other):
     await other.put("f/k", "v")
     await server.stop()

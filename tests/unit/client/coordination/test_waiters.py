@@ -29,6 +29,7 @@ async def kv(stage):
         yield client.namespace("app/")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "readers"])
 async def test_hand_overs_share_one_watch_and_read_nothing(kv, stage, monkeypatch, kind):
     async def contend(number):

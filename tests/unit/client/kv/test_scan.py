@@ -47,6 +47,7 @@ async def test_a_scan_honours_order_keys_only_page_size_and_revision(kv, server)
     assert [each.key async for each in kv.scan(revision=3)] == [b"k00", b"k01"]
 
 
+@pytest.mark.slow
 async def test_large_values_make_small_pages(kv, server):
     await asyncio.gather(*(kv.put(f"k{n:02}", b"x" * 60_000) for n in range(40)))
     assert len([each async for each in kv.scan(prefix="k")]) == 40
@@ -101,6 +102,7 @@ async def test_large_values_may_follow_small_ones_on_a_slow_link(stage, small, d
         assert [each.key for each in first] + [each.key async for each in scan] == keys
 
 
+@pytest.mark.slow
 async def test_large_values_may_fill_the_first_page_on_a_slow_link(stage):
     keys = [b"%02d" % n for n in range(FIRST_LIMIT)]
     for key in keys:

@@ -35,6 +35,7 @@ def new_sessions(*servers):
 # ---- the plain case --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_commands_of_one_loop_iteration_are_batched_into_full_frames_in_order(server, connect, machine):
     caller = connect(server, session_timeout_ms=1_234)
     assert server.streams == 0, "it connects at the first call"

@@ -43,6 +43,7 @@ async def test_a_refusal_of_a_busy_or_stopping_server_counts_as_a_lost_stream(st
     assert two.opens[0].session, "the session goes on"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused", ["submit", "read"])
 @pytest.mark.parametrize("accepted", ["submit", "read"])
 async def test_a_busy_server_is_left_only_after_it_has_answered_what_it_accepted(
@@ -215,6 +216,7 @@ async def test_one_endpoint_of_another_cluster_does_not_hurt(cluster, start_serv
     assert stray._machine.commands == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["submit", "query"])
 async def test_a_client_stays_with_the_cluster_that_answered_first(
     start_server, connect, first, start_cluster

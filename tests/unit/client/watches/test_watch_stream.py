@@ -148,6 +148,7 @@ async def test_progress_advances_a_quiet_watch_so_that_it_survives_a_compaction(
         assert await take(watch, 1) == [("put", b"quiet", b"x", 7)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("neighbour", ["busy", "short", "future", "none"])
 async def test_a_quiet_range_advances_whatever_else_is_on_the_stream(server, client_of, neighbour):
     """Another watch on the stream is busy, short-lived, in the future or idle."""
@@ -206,6 +207,7 @@ async def test_the_stream_closes_after_its_last_watch_has_failed(stage, client_o
     assert not kv._core.watches._is_open
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("watched", [{"prefix": "quiet/"}, {"key": "quiet/k"}])
 @pytest.mark.parametrize("last", ["compaction", "stop"])
 async def test_a_quiet_watch_is_current_when_its_server_compacts_or_stops(client_of, watched, last):
@@ -225,6 +227,7 @@ async def test_a_quiet_watch_is_current_when_its_server_compacts_or_stops(client
             assert await take(quiet, 1) == [("put", b"quiet/k", b"", revision + 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("meanwhile", "leave_out", "continues"),
     [

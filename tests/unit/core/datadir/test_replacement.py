@@ -91,6 +91,7 @@ def test_the_next_start_undoes_what_was_not_decided_and_completes_what_was():
         assert not [path for path in files.paths(PATH) if path.endswith(".next")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", list(CrashMode))
 def test_a_loss_of_power_at_any_moment_leaves_the_old_or_the_new(mode):
     seen, rng = set(), Random(1)

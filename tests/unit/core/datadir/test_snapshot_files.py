@@ -40,6 +40,7 @@ def content(store, slot):
 # ---- taking and reading --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_real", [True, False])
 def test_a_snapshot_round_trips_also_after_reopening(is_real, tmp_path):
     files = RealFiles() if is_real else MemoryFiles()
@@ -311,6 +312,7 @@ def test_a_fetch_is_checked_while_it_arrives():
     assert list(store.read(40, was_checked=True)[1]) == slices
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("byte", [20, 1_000, 1_000_000, -1_000, -1])
 def test_a_flipped_bit_in_a_large_snapshot_is_found_in_a_fetch_and_after_it(byte):
     data, files = bytearray(large_snapshot()[1]), MemoryFiles()

@@ -72,6 +72,7 @@ def test_constrained_election():
     assert worst <= RESOLVED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [1, 2, 3])
 def test_chained(leader):
     """The links are 2-1-3.

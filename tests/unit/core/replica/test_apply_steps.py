@@ -38,6 +38,7 @@ async def leave_behind(leader, stage, command_s=1.0):
     await until(lambda: stage.node.decided_through == leader.node.decided_through)
 
 
+@pytest.mark.slow
 async def test_a_step_ends_after_50_ms_and_a_read_waits_for_all_steps(stages):
     slow = stages[2]
     await leave_behind(stages[0], slow, command_s=0.02)
@@ -50,6 +51,7 @@ async def test_a_step_ends_after_50_ms_and_a_read_waits_for_all_steps(stages):
     assert len(reading.result().split()) == COMMANDS
 
 
+@pytest.mark.slow
 async def test_a_backlog_above_the_limit_is_applied_at_once():
     bytes_max = 1 << 20
     async with staged_cluster(3, Journal, pending_bytes_max=bytes_max) as (leader, _, slow):
@@ -60,6 +62,7 @@ async def test_a_backlog_above_the_limit_is_applied_at_once():
         assert bytes_max / 2 < sum(entry_bytes(slow.node.entry_at(slot)) for slot in backlog) <= bytes_max
 
 
+@pytest.mark.slow
 async def test_a_clean_stop_finishes_the_backlog(stages):
     slow = stages[2]
     await leave_behind(stages[0], slow)
@@ -94,6 +97,7 @@ async def test_a_start_finishes_the_backlog(monkeypatch):
     await second._stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("slow", "fast"), [(1, 2), (2, 1)])
 async def test_clients_and_a_hand_over_avoid_a_member_with_a_backlog(stages, slow, fast):
     await leave_behind(stages[0], stages[slow])
@@ -103,6 +107,7 @@ async def test_clients_and_a_hand_over_avoid_a_member_with_a_backlog(stages, slo
     await until(lambda: not stages[slow].replica.delays_writes)
 
 
+@pytest.mark.slow
 async def test_no_member_lags_if_all_have_the_same_backlog(stages):
     _, submit = await opened(stages[0].loop)
     await asyncio.sleep(1)
@@ -116,6 +121,7 @@ async def test_no_member_lags_if_all_have_the_same_backlog(stages):
         await asyncio.sleep(0.1)
 
 
+@pytest.mark.slow
 async def test_a_learner_with_a_backlog_is_not_promoted():
     async with staged(Journal()) as leader, joining(leader, learner=True, machine=Journal()) as learner:
         await leave_behind(leader, learner)

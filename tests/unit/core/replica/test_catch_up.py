@@ -4,6 +4,8 @@
 attaches a client, whose ``submit`` takes a sequence number and commands.
 """
 
+import pytest
+
 from paxos_rsm.core.paxos.ready import WriteCompacted
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.errors import SessionExpired
@@ -58,6 +60,7 @@ def test_a_server_fetches_from_another_peer_if_the_first_one_vanishes():
     assert servers.journal(late) == servers.journal(other)
 
 
+@pytest.mark.slow
 def test_a_server_without_state_finishes_an_older_snapshot_if_the_leader_can_send_none():
     servers, leader, late = behind(snapshot_part_bytes=2, snapshot_rate_bytes_per_s=2 * 40)
     other = next(n for n in servers.servers if n not in (leader, late))

@@ -105,6 +105,7 @@ def test_sessions_stay_while_their_large_frames_wait_for_capacity(is_at_leader):
     assert [(len(each.sink.answers), each.sink.errors) for each in clients] == [(1, [])] * 14
 
 
+@pytest.mark.slow
 def test_an_idle_session_outlasts_disks_that_stand_still():
     servers = elected()
     idle, busy = servers.open(servers.others[0]), servers.open(servers.leader)
@@ -151,6 +152,7 @@ def test_a_session_stays_although_a_full_queue_drops_its_keepalives(monkeypatch)
     assert (exists(servers, idle), exists(servers, gone)) == (True, False)
 
 
+@pytest.mark.slow
 def test_a_session_stays_that_is_opened_again_shortly_before_its_time_is_over():
     servers = elected()
     first, second = servers.others

@@ -59,6 +59,7 @@ class Link:
                     self.receiver.written(task.slot, self.written)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_way_ticks", [0, 2, 5, 13])
 def test_a_fetch_reaches_the_permitted_rate_within_some_round_trips(one_way_ticks):
     link = Link(one_way_ticks)
@@ -149,6 +150,7 @@ def test_a_stall_repeats_no_more_than_the_smallest_window():
     assert PARTS < link.sent <= PARTS + WINDOW_PARTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_way_ticks", [2, 5, 13])
 def test_a_peer_that_queues_only_eight_requests_is_still_twice_as_fast_as_the_smallest_window(
     monkeypatch, one_way_ticks

@@ -98,6 +98,7 @@ def test_a_missing_backup_stops_a_server_that_has_no_log(tmp_path):
         restore_initial(directory, Text())
 
 
+@pytest.mark.slow
 def test_a_damaged_backup_makes_a_server_with_a_log_wait_for_its_peers(tmp_path):
     directory = restored(tmp_path / "d", b"hello")
     directory.log.append([WriteDecided(1, Noop())])

@@ -52,6 +52,7 @@ class NarrowLinks(Servers):
         self.run(20 * SETTINGS.election_ticks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change_route", [NarrowLinks.change_leader, NarrowLinks.reconnect])
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_lagging_follower_probes_and_resends_only_what_was_lost(change_route, is_lost):

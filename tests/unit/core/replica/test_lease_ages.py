@@ -104,6 +104,7 @@ def test_a_malformed_checkpoint_is_ignored():
     assert LeaseAges(PAIR.pack(9, 5_000) + b"x", 0, 1_000).began_at(1, 0) == 0
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from((1, 30, 100_000)), st.integers(0, 60), st.booleans()), max_size=60))
 def test_a_logged_age_is_never_too_high_and_at_most_slightly_too_low(steps):
     ages, now, marked_at = LeaseAges(b"", 0, 1), 0, {}
@@ -119,6 +120,7 @@ def test_a_logged_age_is_never_too_high_and_at_most_slightly_too_low(steps):
         ages = loaded if changes_leader else ages
 
 
+@pytest.mark.slow
 def test_a_checkpoint_stays_small_if_new_leases_keep_coming():
     ages = LeaseAges(b"", 0, 1)
     for now in range(1, 1_500):

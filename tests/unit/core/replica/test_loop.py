@@ -65,6 +65,7 @@ async def test_a_server_alone_forms_answers_and_reads(loop):
         ReplicaHandle(loop).attach(Sink())
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_leader_age_of_a_frozen_server_includes_the_pause():
     async with staged_cluster() as (_, slept, _):
@@ -124,6 +125,7 @@ async def test_any_server_ends_the_sessions_of_a_user(loops):
     assert isinstance(ann.errors[0], SessionExpired)
 
 
+@pytest.mark.slow
 async def test_the_decision_is_sent_to_the_followers_before_the_client_gets_its_result(sent, loops):
     leader = loops[0]
     sink, submit = await opened(leader)

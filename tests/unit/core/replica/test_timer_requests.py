@@ -103,6 +103,7 @@ def ended(servers):
     return [server.journal.ended for server in servers.servers.values() if server.up]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_leader", [True, False])
 def test_a_timer_runs_as_long_as_it_is_restarted_and_the_log_does_not_grow(servers, at_leader):
     holder = Holder(servers, servers.leader if at_leader else servers.others[0])

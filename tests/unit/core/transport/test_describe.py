@@ -153,6 +153,7 @@ async def test_a_cluster_that_does_not_form_is_not_joined():
     assert f"no answer from {urls[0]} (UNAVAILABLE" in str(found.value)
 
 
+@pytest.mark.slow
 async def test_describe_fails_if_no_server_answers():
     url = url_of(free_ports(1)[0])
     with pytest.raises(ConfigError, match=r"no server of the cluster has answered within 0\.1 s") as found:
@@ -160,6 +161,7 @@ async def test_describe_fails_if_no_server_answers():
     assert f"{url} (UNAVAILABLE" in str(found.value)
 
 
+@pytest.mark.slow
 async def test_an_address_for_clients_is_not_one_of_a_peer():
     server = RpcServer(ServerCalls({}))
     url = url_of(server.add_port("127.0.0.1:0"))
@@ -176,6 +178,7 @@ async def test_describe_needs_at_least_one_valid_url():
         await describe(["n1"])
 
 
+@pytest.mark.slow
 async def test_a_malformed_answer_is_reported():
     (port,) = free_ports(1)
     server = RpcServer(ServerCalls({DESCRIBE_METHOD: RpcMethod(lambda call: call.answer(b"\xff\xff"))}))

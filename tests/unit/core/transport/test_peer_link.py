@@ -166,6 +166,7 @@ async def test_on_a_slow_link_heartbeats_pass_what_is_large(large, monkeypatch):
         await peer.transport.close()
 
 
+@pytest.mark.slow
 async def test_a_peer_that_does_not_read_costs_a_bounded_queue_and_nobody_waits():
     options = TransportOptions(
         message_bytes_max=1 << 20, queue_bytes_max=2 << 20, urgent_bytes_max=1 << 16, keepalive_ms=60_000
@@ -187,6 +188,7 @@ async def test_a_peer_that_does_not_read_costs_a_bounded_queue_and_nobody_waits(
     assert len(slots) < 500
 
 
+@pytest.mark.slow
 async def test_a_refused_server_is_taken_once_the_peer_has_changed_its_mind(caplog):
     peer, port = await caller()
     async with serving(port, Member2(first=[encode_reply(REFUSAL)] * 2)):
@@ -197,6 +199,7 @@ async def test_a_refused_server_is_taken_once_the_peer_has_changed_its_mind(capl
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "said"),
     [

@@ -15,6 +15,7 @@ IMAGES = int(os.environ.get("CRASH_IMAGES", short_or_long(1_800, 10_000)))
 """The short form has one image of each kind of crash before each change."""
 
 
+@pytest.mark.slow
 def test_every_crash_image_starts_and_has_what_was_acknowledged():
     outcomes = crash_images.check_all(IMAGES)
     sys.stdout.write(f"{outcomes.total()} images of {crash_images.changes()} changes: {dict(outcomes)}\n")
@@ -22,6 +23,7 @@ def test_every_crash_image_starts_and_has_what_was_acknowledged():
     assert outcomes["started at the second try"] > IMAGES // 20
 
 
+@pytest.mark.slow
 def test_every_damaged_image_starts_or_names_the_file():
     outcomes = crash_images.damaged(IMAGES // 4)
     sys.stdout.write(f"{outcomes.total()} damaged images: {dict(outcomes)}\n")
@@ -31,6 +33,7 @@ def test_every_damaged_image_starts_or_names_the_file():
 # ---- that the images would notice ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "part"),
     [
@@ -49,6 +52,7 @@ def test_a_sync_that_is_left_out_is_found(call, part):
     assert "before change" in "".join(caught.value.__notes__)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", ["forgets the promise", "drops one segment too many", "says less than it drops"]
 )

@@ -205,6 +205,7 @@ def test_an_older_copy_written_over_the_open_segment_is_noticed_although_the_log
     assert after_power_failure(files).recovered == replayed([*COMPACTED, NEXT, accepted(12, round_=3)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", list(CrashMode))
 @pytest.mark.parametrize("harm", ["open segment", "log", "open segment replaced by its copy"])
 def test_a_power_failure_during_the_repair_never_leaves_a_server_that_has_forgotten(harm, mode):

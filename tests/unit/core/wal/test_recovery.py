@@ -62,6 +62,7 @@ def recovered_from(files):
 # ------------------------------------------------------------------------------------------- torn tails
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lead", [0, 24, 48])
 def test_a_crash_at_every_byte_of_the_last_group(lead):
     """All synced writes are there, and of the interrupted group a prefix of complete records."""

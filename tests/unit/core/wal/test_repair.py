@@ -104,6 +104,7 @@ def test_a_vote_that_cannot_be_read_is_named():
         assert repaired(files)[1] == without([*VOTES, accepted(4, round_=9)], at)
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_marks_a_slot_or_is_refused_or_changes_nothing():
     writes = [
         accepted(1),

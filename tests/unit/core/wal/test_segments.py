@@ -25,6 +25,7 @@ from tests.support.forms import for_each
 from tests.unit.core.datadir.helpers import LOG, accepted, disk, new_log, open_log, replayed
 
 
+@pytest.mark.slow
 def test_real_files(tmp_path):
     log, recovered = open_log(RealFiles(), str(tmp_path), create=True)
     assert recovered.is_empty

@@ -193,6 +193,7 @@ async def test_other_paths_methods_and_sizes_are_refused_in_json(http):
     assert (await http.post("/v3/kv/range", headers={"Grpc-Timeout": "soon"}))[0] == 400
 
 
+@pytest.mark.slow
 async def test_a_call_above_the_concurrency_limit_gets_429():
     async with gateway() as http:
         http.stage.server._services.grpc.calls.count_max = 1

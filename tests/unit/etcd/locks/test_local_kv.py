@@ -1,5 +1,7 @@
 """The store as the Lock and Election services use it: without a leader, at a stop, and with watches that end."""
 
+import pytest
+
 from paxos_rsm.etcd.locks.local_kv import UNREAD_MAX
 from paxos_rsm.locking.lock_queue import LockQueue
 from paxos_rsm.machines.kv.types import Put
@@ -28,6 +30,7 @@ async def test_calls_are_unavailable_without_a_leader_and_during_a_stop(stage):
         stage.etcd.calls.stopping = True  # for the second round
 
 
+@pytest.mark.slow
 async def test_an_observer_stream_ends_when_the_server_stops(stage):
     stream = await observe(stage)
     await stage.etcd.drain(5.0)

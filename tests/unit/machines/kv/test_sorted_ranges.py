@@ -74,6 +74,7 @@ def drawn_range(rnd, revision):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(short_or_long(5, 20)))
 def test_every_answer_is_that_of_a_sort(monkeypatch, seed):
     monkeypatch.setattr(sorted_ranges, "KEYS_PER_RESULT", 0)

@@ -137,6 +137,7 @@ def test_a_view_outlives_the_store_that_is_replaced(machine):
     assert restored(view).digest() == digest
 
 
+@pytest.mark.slow
 def test_where_the_next_slice_takes_long_there_are_empty_ones(machine):
     """A view that skips many newer keys yields empty slices meanwhile."""
     machine.execute(Put(b"a"))
@@ -152,6 +153,7 @@ def test_where_the_next_slice_takes_long_there_are_empty_ones(machine):
 # ---- what compactions leave behind -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_large_compaction_is_visible_at_once_and_frees_memory_in_steps():
     store = MultiVersionStore()
     count = 3 * TIDY_RECORDS
@@ -174,6 +176,7 @@ def test_a_large_compaction_is_visible_at_once_and_frees_memory_in_steps():
     assert (len(store.log), store._older) == (0, {})
 
 
+@pytest.mark.slow
 def test_applying_commands_frees_compacted_records_faster_than_it_adds_new_ones(machine):
     commands = [encode_command(Put(b"%d" % (number % 7))) for number in range(2 * TIDY_RECORDS)]
     machine.apply_batch(commands, AT)
