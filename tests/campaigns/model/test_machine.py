@@ -38,6 +38,7 @@ from tests.support.forms import short_or_long
 from tests.unit.machines.kv.invariants import require_invariants
 
 EXAMPLES = int(os.environ.get("MODEL_EXAMPLES", short_or_long(100, 600)))
+FIRST_SEED = int(os.environ.get("MODEL_FIRST_SEED", 0))
 STEPS = 30
 
 pytestmark = pytest.mark.timeout(0)
@@ -275,7 +276,7 @@ def fails(steps):
 @pytest.mark.slow
 def test_the_machine_answers_like_the_model():
     """A failure reports its seed and the fewest steps that reproduce it."""
-    for seed in range(EXAMPLES):
+    for seed in range(FIRST_SEED, FIRST_SEED + EXAMPLES):
         steps = drawn_steps(seed)
         if fails(steps):
             steps = fewest(steps, fails)

@@ -25,6 +25,7 @@ from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.support.forms import short_or_long
 
 SEEDS = int(os.environ.get("MODEL_EXAMPLES", short_or_long(100, 600))) // 5
+FIRST_SEED = int(os.environ.get("MODEL_FIRST_SEED", 0))
 KEYS = [b"\0", b"\xff", *(b"%02d" % number + tail for number in range(20) for tail in (b"", b"\0"))]
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(0)]
@@ -123,7 +124,7 @@ def test_pages_at_past_revisions_equal_those_of_the_model(monkeypatch):
     monkeypatch.setattr(store, "TIDY_RECORDS", 2)
     monkeypatch.setattr(txn, "LARGE_KEYS", 2)
     monkeypatch.setattr(view, "BATCH_RECORDS", 4)
-    for seed in range(SEEDS):
+    for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
         monkeypatch.setattr(past_counts, "CHANGES_PER_LOOKUP", (0, 2, 10, 1000)[seed % 4])
         try:
             ScansBesideModel(seed).run()
