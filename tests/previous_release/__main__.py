@@ -18,11 +18,11 @@ REPORT = FOLDER / "report.xml"
 
 def main():
     parser = argparse.ArgumentParser(prog="make test-previous", description=__doc__)
-    parser.add_argument("prefixes", nargs="*", metavar="PREFIX", help="only these files, such as unit/client")
+    parser.add_argument("prefixes", nargs="*", metavar="PREFIX", help="such as unit/client, or examples")
     parser.add_argument("--workers", type=int, default=1, help="test processes (default: 1)")
     given = parser.parse_args()
     for prefix in given.prefixes:
-        if not any(file.startswith(prefix) for file in FILES):
+        if prefix != "examples" and not any(file.startswith(prefix) for file in FILES):
             parser.error(f"no selected file starts with {prefix!r}")
     files = [file for file in FILES if file.startswith(tuple(given.prefixes) or "")]
     print(f"== {len(files)} test files of {VERSION} ({COMMIT}), in {FOLDER}", flush=True)
@@ -40,14 +40,15 @@ def main():
     if given.workers > 1:
         options += [f"-n{given.workers}", "--dist=loadfile"]
     command = [sys.executable, "-m", "pytest", *options, *(f"tests/{file}" for file in files)]
-    status = subprocess.run(command, cwd=FOLDER).returncode
-    if status not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
-        sys.exit(f"pytest did not complete the run (exit status {status})")
-
-    fixes = fixes_since(VERSION, (ROOT / "CHANGELOG.md").read_text("utf-8"))
-    found = list(problems(REPORT.read_bytes(), files, CORRECTED, fixes))
+    found = []
+    if files:
+        status = subprocess.run(command, cwd=FOLDER).returncode
+        if status not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
+            sys.exit(f"pytest did not complete the run (exit status {status})")
+        fixes = fixes_since(VERSION, (ROOT / "CHANGELOG.md").read_text("utf-8"))
+        found += problems(REPORT.read_bytes(), files, CORRECTED, fixes)
     simulation = [sys.executable, "-m", "tests.campaigns.worlds", "1-1", *EXAMPLES]
-    if not given.prefixes and subprocess.run(simulation, cwd=FOLDER).returncode:
+    if "examples" in (given.prefixes or ["examples"]) and subprocess.run(simulation, cwd=FOLDER).returncode:
         found.append("an example has failed in the simulator")
     for test, reason in LEFT_OUT.items():
         print(f"left out: {test}: {reason}")
