@@ -5,12 +5,15 @@
 that need it are skipped, and the end of the output lists them.
 """
 
+import fcntl
 import os
 import re
 import shutil
 import subprocess
 import sys
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
@@ -77,6 +80,23 @@ class Unavailable(Exception):
     """A program is missing and could not be installed."""
 
 
+_installing: list[None] = []
+
+
+@contextmanager
+def _one_at_a_time() -> Iterator[None]:
+    """Keeps parallel test processes from installing at once. One process may enter it again."""
+    KEPT.mkdir(parents=True, exist_ok=True)
+    with (KEPT / "lock").open("w") as lock:
+        if not _installing:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        _installing.append(None)
+        try:
+            yield
+        finally:
+            _installing.pop()
+
+
 @cache
 def command(name: str) -> str:
     """Returns the path of a command. Installs its Debian package if necessary. Raises Unavailable."""
@@ -94,6 +114,7 @@ def _which(name: str) -> str | None:
     return shutil.which(name, path=os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin"]))
 
 
+@_one_at_a_time()
 def _debian_install(package: str) -> None:
     if os.geteuid() != 0 or shutil.which("apt-get") is None:
         raise Unavailable(f"install the package {package}: apt-get install -y {package}")
@@ -131,6 +152,7 @@ def grpcio(version: str) -> str:
     return _python_with(f"grpcio-{version}", f"grpcio=={version}", f"grpcio-tools=={version}")
 
 
+@_one_at_a_time()
 def oldest_protobuf() -> Path:
     """Returns a folder for PYTHONPATH with the oldest supported protobuf and its generator. Raises Unavailable."""
     (version,) = re.findall(r"protobuf>=([\d.]+)", " ".join(_requirements()))
@@ -210,6 +232,7 @@ def web_python() -> str:
 
 
 @cache
+@_one_at_a_time()
 def released_suite(package: str, version: str, *needed: str) -> tuple[str, Path]:
     """Returns a Python with a package, and the source of the same release with its tests. Raises Unavailable."""
     release = f"{package}=={version}"
@@ -223,6 +246,7 @@ def released_suite(package: str, version: str, *needed: str) -> tuple[str, Path]
     return python, settings.parent
 
 
+@_one_at_a_time()
 def wheels(*extras: str) -> Path:
     """Returns a folder with the wheels that our package needs under Debian's Python. Raises Unavailable."""
     python, folder = _debian_python(), KEPT / "wheels"
@@ -251,6 +275,7 @@ def postgresql() -> Path:
     return (found[-1] if found else Path(command("pg_ctl")).resolve()).parent
 
 
+@_one_at_a_time()
 def _python_with(name: str, *packages: str, base: str = sys.executable) -> str:
     folder = KEPT / name
     python, ready = folder / "bin" / "python", folder / "ready"
@@ -273,6 +298,7 @@ def connect_modules() -> Path:
     return _node_with("node-with-connect", *CONNECT_PACKAGES)
 
 
+@_one_at_a_time()
 def _node_with(name: str, *packages: str) -> Path:
     command("node")
     folder = KEPT / name
@@ -285,6 +311,7 @@ def _node_with(name: str, *packages: str) -> Path:
 
 
 @cache
+@_one_at_a_time()
 def go_client() -> str:
     """Compiles ``client.go`` with Debian's grpc-go. Returns its path. Raises Unavailable."""
     go = command("go")
@@ -304,6 +331,7 @@ def go_client() -> str:
 
 
 @cache
+@_one_at_a_time()
 def etcdctl35() -> str:
     """Returns etcdctl 3.5, from ``ETCDCTL35`` or from Debian unstable. Raises Unavailable."""
     path = os.environ.get("ETCDCTL35") or str(KEPT / "etcd" / "usr" / "bin" / "etcdctl")
