@@ -1,15 +1,12 @@
-"""Lists the versions of Python on this machine that ``requires-python`` allows, from pyenv and from PATH.
-
-Each line has a version and an interpreter, such as ``313 /usr/bin/python3.13``. Of each version it is the newest
-release that can make a virtual environment. The version that runs this program is left out.
-"""
+"""Finds the versions of Python on this machine, from pyenv and from PATH."""
 
 import os
+import platform
 import re
 import subprocess
 import sys
-import tomllib
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parent.parent / "pyproject.toml"
@@ -20,16 +17,58 @@ PROBE = (
 )
 RELEASE = re.compile(r"cpython (\d+) (\d+) (\d+) final 0\n")
 """What PROBE prints for a released CPython with the global interpreter lock."""
+STOPWATCH = (
+    "import time, timeit; work = lambda: sorted({str(n): [n] for n in range(500)}.items(), key=lambda each: each[1]); "
+    "print(min(timeit.repeat(work, timer=time.process_time, number=50, repeat=9)))"
+)
+"""Prints the CPU time of some work. A build's settings do not tell whether it is optimized: Debian's hide it."""
+FASTER_BY = 1.15
 
 
-def lowest_version() -> tuple[int, ...]:
-    """Returns the lower bound of ``requires-python``."""
-    required = tomllib.loads(PROJECT.read_text(encoding="utf-8"))["project"]["requires-python"]
-    return tuple(map(int, required.removeprefix(">=").split(".")))
+@dataclass(frozen=True)
+class Interpreter:
+    release: str
+    """Such as ``3.13.2``."""
+    path: Path
+
+    @property
+    def version(self) -> str:
+        return self.release.rpartition(".")[0]
 
 
-def candidates() -> Iterator[Path]:
-    """Yields the files that may be interpreters."""
+def this_python() -> Interpreter:
+    return Interpreter(platform.python_version(), Path(sys.executable))
+
+
+def supported_versions() -> list[str]:
+    """Returns the versions that pyproject.toml names, the oldest first."""
+    return re.findall(r"Programming Language :: Python :: (3\.\d+)", PROJECT.read_text(encoding="utf-8"))
+
+
+def installed_pythons() -> dict[str, Interpreter]:
+    """Returns the newest release of each version."""
+    releases = sorted(_interpreters(), key=lambda each: list(map(int, each.release.split("."))))
+    return {each.version: each for each in releases}
+
+
+def faster_python() -> Path | None:
+    """Returns an interpreter of the running version that is clearly faster, if there is one."""
+    this = this_python()
+    others = [each.path for each in _interpreters() if each.version == this.version]
+    seconds = {path: float(_output(path, STOPWATCH) or "inf") for path in (this.path, *others)}
+    fastest = min(seconds, key=seconds.__getitem__)
+    is_other_build = fastest.resolve() != this.path.resolve()
+    return fastest if is_other_build and seconds[fastest] * FASTER_BY < seconds[this.path] else None
+
+
+def _interpreters() -> Iterator[Interpreter]:
+    """Yields those that can make a virtual environment."""
+    for path in {each.resolve(): None for each in _candidates()}:
+        if found := RELEASE.fullmatch(_output(path, PROBE)):
+            yield Interpreter(".".join(found.groups()), path)
+
+
+def _candidates() -> Iterator[Path]:
     pyenv = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
     yield from sorted(pyenv.glob("versions/*/bin/python3"))
     for folder in map(Path, os.get_exec_path()):
@@ -37,29 +76,8 @@ def candidates() -> Iterator[Path]:
             yield from sorted(each for each in folder.glob("python3*") if NAME.fullmatch(each.name))
 
 
-def release_of(python: Path) -> tuple[int, ...]:
-    """Returns the three numbers of an interpreter's release. Empty: the tests cannot use it."""
+def _output(python: Path, program: str) -> str:
     try:
-        said = subprocess.run([python, "-I", "-c", PROBE], capture_output=True, text=True, check=False).stdout
+        return subprocess.run([python, "-I", "-c", program], capture_output=True, text=True).stdout
     except OSError:
-        return ()
-    found = RELEASE.fullmatch(said)
-    return tuple(map(int, found.groups())) if found else ()
-
-
-def other_pythons() -> dict[str, Path]:
-    """Returns the interpreters by their versions, such as ``313``."""
-    lowest = lowest_version()
-    releases = sorted((release_of(each), each) for each in candidates())
-    newest = {release[:2]: python for release, python in releases if release >= lowest}
-    newest.pop(sys.version_info[:2], None)
-    return {f"{major}{minor}": python for (major, minor), python in newest.items()}
-
-
-def main() -> None:
-    for version, python in other_pythons().items():
-        print(version, python)
-
-
-if __name__ == "__main__":
-    main()
+        return ""

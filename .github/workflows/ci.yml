@@ -50,7 +50,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          # The last one is the default. `make test-pythons` finds the others in PATH.
+          # The last one is the default. The part `pythons` finds the others in PATH.
           python-version: |
             3.15
             3.14
@@ -58,4 +58,9 @@ jobs:
             3.12
             3.11
       - run: sudo apt-get update && sudo apt-get install -y etcd-server etcd-client nghttp2-client
-      - run: make nightly
+      # Status 4 means that nothing failed, but the runner lacks root, Wine or other programs. make would hide it.
+      - run: |
+          make setup
+          .venv/bin/python -u -m tools.checks nightly || {
+            test $? = 4 && echo "::warning::Some pieces did not run completely. The table lists them."
+          }

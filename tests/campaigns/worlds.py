@@ -3,6 +3,7 @@
     make worlds                                           # 20 seeds of every program
     python -m tests.campaigns.worlds 100-200              # these seeds of every program
     python -m tests.campaigns.worlds 100-200 watches locks  # of these programs
+    python -m tests.campaigns.worlds 100 -journal         # this seed of all other programs
     WORLD_SECONDS=6 python -m tests.campaigns.worlds 1-1000 jobs  # shorter ones
 
 It prints the seeds that fail, each with the options of ``paxos-rsm sim`` that examine it, and then ends with 1.
@@ -119,7 +120,9 @@ def main(asked, *names):
         if campaign.seeds % PROGRESS_RUNS == 0:
             sys.stdout.write(f"{campaign.seeds} seeds in {time.monotonic() - began:.0f} s\n")
 
-    campaign = play(names or PROGRAMS, range(int(first), int(last or first) + 1), progress=show)
+    if not names or names[0].startswith("-"):
+        names = [each for each in PROGRAMS if f"-{each}" not in names]
+    campaign = play(names, range(int(first), int(last or first) + 1), progress=show)
     failed = [f"{run.program.rpartition('.')[2]} {run.seed}" for run, _ in campaign.failures]
     sys.stdout.write(f"{campaign.summary(time.monotonic() - began)}; failed: {', '.join(failed) or 'none'}\n")
     return int(bool(failed))

@@ -55,10 +55,24 @@ def test_demo_and_test_install_only_their_part(clone):
     assert set(tools.split()) < {Requirement(each).name for each in EXTRAS["dev"]}
 
 
+def test_build_installs_only_the_build_backend(clone):
+    needed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["build-system"]["requires"]
+    assert installs(clone, "build") == [" ".join(Requirement(each).name for each in needed)]
+
+
+def test_the_reason_of_a_waiver_reaches_the_release_tool_as_typed(clone):
+    python, reason = clone / ".venv/bin/python", 'etcd: it\'s "$5" too much; $(PWD)'
+    python.parent.mkdir(parents=True)
+    python.write_text('#!/bin/sh\nprintf "%s\\n" "$WAIVE"\n')
+    python.chmod(0o755)
+    (clone / ".venv/.paxos-rsm-stamp").touch()
+    assert make(clone, "release", f"WAIVE={reason}").splitlines()[0] == reason
+
+
 def test_setup_adds_pip_and_leaves_nothing_for_other_targets_to_install(clone):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", clone / ".venv"], check=True)
     make(clone, "setup", "PIP_ARGS=--help")
-    assert installs(clone, "demo") == installs(clone, "test") == []
+    assert installs(clone, "demo") == installs(clone, "test") == installs(clone, "build") == []
 
 
 def test_a_new_file_belongs_to_exactly_one_tier(clone):
@@ -75,18 +89,7 @@ def test_a_new_file_belongs_to_exactly_one_tier(clone):
 
     everything = sorted(f"{name}::test_{letter}" for name in fast + slow for letter in "ab")
     assert sorted(collected("test") + collected("test-slow")) == everything
-    assert sorted(collected("test-lowest")) == everything
-
-
-def test_other_pythons_collect_all_tests(clone):
-    python = clone / ".venv/bin/python"
-    python.parent.mkdir(parents=True)
-    for program in (python, python.with_name("pytest")):
-        program.write_text("#!/bin/sh\necho 3.99 true\n")
-        program.chmod(0o755)
-    assert re.search(
-        r"^build/py3.99/bin/pytest .* tests -m 'not nightly", make(clone, "-n", "test-pythons"), re.M
-    )
+    assert sorted(collected("test-lowest")) == sorted(collected("test-portable")) == everything
 
 
 def test_make_test_neither_misses_nor_skips_a_fast_test(clone):

@@ -27,7 +27,8 @@ SEEDS_MAX = 10_000
 EVENTS = 3_000
 """Events of each seed. Shorter runs have too few changes of the leader."""
 FAILURE_CHARS = 110
-SEEDS_FILE = ROOT / "build" / "mutant-seeds.json"
+SEEDS_FILE = Path(__file__).with_name("seeds.json")
+"""The seed that finds each bug, unless that is 1. It is committed, so that a fresh clone does not search again."""
 
 
 @dataclass(frozen=True)
@@ -95,6 +96,19 @@ def control(finds, plan, workers):
         ]
 
 
+def _known_seeds(file):
+    return json.loads(file.read_text()) if file.exists() else {}
+
+
+def _remember(file, name, seed):
+    """Reads the file again and replaces it at once, because several runs may share it."""
+    seeds = _known_seeds(file)
+    if seeds.get(name, 1) != seed:
+        draft = file.with_suffix(f".{os.getpid()}")
+        draft.write_text(json.dumps(seeds | {name: seed}, indent=0, sort_keys=True) + "\n")
+        draft.replace(file)
+
+
 def _row(mutant, found, width):
     seed = "tests" if mutant.tests else found.seed or f"> {found.seeds}"
     what = found.failure[:FAILURE_CHARS] if found.seed is not None else f"NOT FOUND {found.failure}"
@@ -152,19 +166,14 @@ def main(arguments):
     plan = Plan(given.limit, given.events)
     started = time.monotonic()
     _tell(f"{'planted bug':{width}}  {'seed':>7}  {'seconds':>7}  found as")
-    last_seeds = json.loads(given.seeds_file.read_text()) if given.seeds_file.exists() else {}
-    given.seeds_file.parent.mkdir(exist_ok=True)
     finds, missed = [], []
-    for mutant, found in hunt_all(mutants, plan, given.workers, dict(last_seeds)):
+    for mutant, found in hunt_all(mutants, plan, given.workers, _known_seeds(given.seeds_file)):
         _tell(_row(mutant, found, width))
         if found.seed is None:
             missed.append(mutant.name)
         else:
             finds.append((mutant, found))
-            last_seeds[mutant.name] = found.seed
-            given.seeds_file.write_text(
-                json.dumps(last_seeds, indent=0)
-            )  # now, since the run may be interrupted
+            _remember(given.seeds_file, mutant.name, found.seed)  # now, since the run may be interrupted
     red = control(finds, plan, given.workers)
     _tell(f"{_summary(finds, len(mutants), plan, red)} {time.monotonic() - started:.0f} s.")
     if missed:

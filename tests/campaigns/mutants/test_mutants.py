@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.campaigns.mutants.__main__ import main
+from tests.campaigns.mutants.__main__ import SEEDS_FILE, main
 from tests.campaigns.mutants.catalogue import MUTANTS
 from tests.campaigns.mutants.hunt import BrokenMutant, checked
 from tests.campaigns.mutants.mutant import DoesNotApply, Edit, Mutant, mutated, source_of
@@ -145,7 +145,16 @@ def test_a_bug_is_found_and_the_same_seeds_and_tests_pass_without_it(run, tmp_pa
     )
     assert status == 0, output
     assert "2 of 2 found: 1 within 7 seeds of 300 events, 1 by named tests" in output
-    assert len(json.loads((tmp_path / "seeds").read_text())) == 2
+    assert json.loads((tmp_path / "seeds").read_text()) == {"promise-not-persisted": 7}
+
+
+def test_a_seed_that_took_a_search_is_remembered(run, tmp_path):
+    assert run("--only=accept-does-not-raise-promise", "--only=promise-not-persisted")[0] == 0
+    assert list(json.loads((tmp_path / "seeds").read_text())) == ["accept-does-not-raise-promise"]
+
+
+def test_the_committed_seeds_belong_to_simulated_bugs():
+    assert json.loads(SEEDS_FILE.read_text()).keys() <= {each.name for each in MUTANTS if not each.tests}
 
 
 def test_what_is_not_found_is_said(run):

@@ -1,13 +1,9 @@
 """The version follows from the commit, however the source arrives. A small repository has the files that decide it."""
 
-import os
 import re
-import runpy
-import shutil
 import subprocess
 import sys
 import zipfile
-from pathlib import Path
 
 import pytest
 from packaging.specifiers import SpecifierSet
@@ -16,77 +12,10 @@ from packaging.version import Version
 from paxos_rsm._version import RELEASE, source_of
 from tests.compatibility.record import unpack
 from tests.integration.conftest import ROOT
+from tests.support.repository import NOON, repository, version_of  # noqa: F401 (fixture)
 from tools.release import EXAMPLE_PAGES
 
-FILES = (
-    *("pyproject.toml", ".gitignore", "LICENSE", "README.md"),
-    *("paxos_rsm/_version.py", "tools/build_version.py", "tools/release.py"),
-)
-NOON = 1_800_014_400
-"""2027-01-15 12:00:00 UTC."""
-
 pytestmark = pytest.mark.skipif(not (ROOT / ".gitattributes").exists(), reason="needs a clone, not an sdist")
-
-
-class Repository:
-    """A git repository with the files that decide the version, and one commit at NOON."""
-
-    def __init__(self, folder):
-        self.folder = folder
-        for name in (*FILES, *EXAMPLE_PAGES, ".gitattributes"):
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, folder / name)
-        (folder / "CHANGELOG.md").write_text("# Changelog\n\n## [Unreleased]\n\n- Something.\n")
-        self.git("init")
-        self.commit(NOON)
-
-    def git(self, *arguments, **variables):
-        command, environment = ["git", *arguments], os.environ | variables
-        return subprocess.run(
-            command, cwd=self.folder, env=environment, check=True, capture_output=True
-        ).stdout
-
-    def commit(self, seconds=None):
-        """Commits everything at this Unix time. Returns the new version."""
-        self.git("add", "--all")
-        date = {"GIT_COMMITTER_DATE": f"{seconds} +0200"} if seconds else {}
-        self.git("commit", "--allow-empty", "--message", "Change", **date)
-        return version_of(self.folder)
-
-    def shallow(self, folder):
-        self.git("clone", "--depth=1", "--no-tags", self.folder.as_uri(), folder)
-        return folder
-
-    def archive(self, folder):
-        self.git("archive", "--output", f"{folder}.tar", "HEAD")
-        with open(f"{folder}.tar", "rb") as archive:
-            unpack(archive, folder)
-        return folder
-
-    def copy(self, folder):
-        return shutil.copytree(self.folder, folder, ignore=shutil.ignore_patterns(".git", "build"))
-
-    def release(self, version):
-        """Runs the release script. Returns the finished process."""
-        command = [sys.executable, "tools/release.py", version]
-        return subprocess.run(command, cwd=self.folder, capture_output=True, text=True)
-
-
-@pytest.fixture
-def repository(tmp_path, monkeypatch):
-    """A new Repository, isolated from the user's git settings."""
-    for name in [name for name in os.environ if name.startswith("GIT_")]:
-        monkeypatch.delenv(name)
-    (tmp_path / "gitconfig").write_text("[user]\nname = Anna\nemail = anna@example.org\n")
-    monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
-    return Repository(tmp_path / "repository")
-
-
-def version_of(folder):
-    """Returns the version that the source in this folder reports."""
-    version = runpy.run_path(str(Path(folder, "paxos_rsm", "_version.py")))["__version__"]
-    assert str(Version(version)) == version, "pip spells it in the same way"
-    return version
 
 
 def are_upgrades(*versions):
