@@ -263,6 +263,7 @@ async def timeout_on_sleeping_server(client: Client) -> None:
 async def unary_deadline(client: Client) -> None:
     """The deadline passes while the server works on the answer."""
     slow = [(SLEEP_MS, "20000")]
+    await client.unary(SERVICE + "EmptyCall", b"")  # otherwise the deadline may pass during the handshake
     await ends_with(DEADLINE_EXCEEDED, client.unary(SERVICE + "UnaryCall", b"", metadata=slow, timeout_s=0.2))
     # The same connection goes on.
     await client.unary(SERVICE + "UnaryCall", b"", timeout_s=20)

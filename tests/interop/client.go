@@ -340,6 +340,9 @@ func timeoutOnSleepingServer(ctx context.Context, c client) error {
 }
 
 func unaryDeadline(ctx context.Context, c client) error {
+	if err := unary(ctx, c, 0, 0); err != nil { // otherwise the deadline may pass during the handshake
+		return err
+	}
 	soon, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, sleepMs, "20000"), 200*time.Millisecond)
 	defer cancel()
 	return first(endsWith(codes.DeadlineExceeded, unary(soon, c, 0, 0)), unary(ctx, c, 0, 0))

@@ -167,6 +167,7 @@ const cases = {
     await endsWith(grpc.status.DEADLINE_EXCEEDED, responses);
   },
   unary_deadline: async (client) => {
+    await unary(client, {}); // otherwise the deadline may pass during the handshake
     const slow = { fields: { [SLEEP_MS]: '20000' }, options: { deadline: Date.now() + 200 } };
     await endsWith(grpc.status.DEADLINE_EXCEEDED, unary(client, {}, slow));
     equal(await unary(client, simpleRequest(1, 1)), 1);
