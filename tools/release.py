@@ -30,6 +30,8 @@ def waivers_of(text: str) -> dict[str, str]:
         piece, _, reason = each.partition(":")
         if not reason.strip():
             sys.exit(f"the waiver {each.strip()!r} has no reason; write {WAIVE_USAGE}")
+        if piece.strip() in waivers:
+            sys.exit(f"{piece.strip()} is waived twice; give it one reason")
         waivers[piece.strip()] = " ".join(reason.split())
     return waivers
 
@@ -41,7 +43,11 @@ def summary_of_checks(waivers: dict[str, str]) -> str:
     open_pieces = {name: each for name, each in outcomes.items() if each is not Outcome.PASSED}
     listed = "".join(f"\n  {name}: {each}" for name, each in open_pieces.items() if name not in waivers)
     for name in waivers.keys() - open_pieces.keys():
-        why = "it has passed" if name in outcomes else "there is no such piece"
+        why = (
+            "it has passed"
+            if name in outcomes
+            else "there is no such piece, and a whole part cannot be waived"
+        )
         sys.exit(f"cannot waive {name}: {why}" + (listed and f". These have not passed:{listed}"))
     if listed:
         sys.exit(
@@ -55,12 +61,15 @@ def summary_of_checks(waivers: dict[str, str]) -> str:
 def release(version: str, waivers: dict[str, str]) -> None:
     source, changelog = VERSION_FILE.read_text(encoding="utf-8"), CHANGELOG.read_text(encoding="utf-8")
     (last,) = LAST_RELEASE.findall(source)
+    if f"v{version}" in git("tag", "--list").split():
+        sys.exit(
+            f"the tag v{version} exists; choose another version. If that release was interrupted and is not pushed, "
+            "delete its tag, its commit and its folder in tests/compatibility/, and try again"
+        )
     if not re.fullmatch(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}", version) or numbers(version) <= numbers(
         last
     ):
         sys.exit(f"name a version above {last}, with three numbers: make release VERSION=X.Y.Z")
-    if git("tag", "--list", f"v{version}"):
-        sys.exit(f"the tag v{version} exists; choose another version")
     if has_changes():
         sys.exit("there are uncommitted files; commit or remove them first")
     if not f"\n{changelog.partition(UNRELEASED)[2]}".partition("\n## ")[0].strip():

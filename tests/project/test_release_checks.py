@@ -22,11 +22,10 @@ VERSION = "90.0.0"
 
 
 @pytest.fixture(autouse=True)
-def no_other_pythons(monkeypatch, tmp_path):
-    """Searching and timing them would take most of the time."""
+def no_pyenv(monkeypatch, tmp_path):
+    """Searching and timing its interpreters would take most of the time."""
     monkeypatch.setenv("PYENV_ROOT", str(tmp_path))
-    folders = [each for each in os.get_exec_path() if "pyenv" not in each]
-    monkeypatch.setenv("PATH", os.pathsep.join(folders))
+    monkeypatch.setenv("PATH", os.pathsep.join(each for each in os.get_exec_path() if "pyenv" not in each))
 
 
 def piece(name, command="true", **options):
@@ -168,8 +167,9 @@ def test_a_new_command_mode_or_deletion_is_a_change(repository):
     assert repeated(repository) == {"a", "b"}
 
 
-def test_a_piece_whose_inputs_changed_under_it_has_passed_for_neither_state(repository):
-    prepare(repository, piece("a", "echo more >>LICENSE"))
+@pytest.mark.parametrize("undo", ["true", "git checkout LICENSE"])
+def test_a_piece_whose_inputs_changed_under_it_has_not_passed(repository, undo):
+    prepare(repository, piece("a", f"echo more >>LICENSE; {undo}"))
     assert check(repository.folder)[0] == 4
     repository.git("checkout", "LICENSE")
     assert blocking(repository) == {"a": "outdated"}
@@ -178,6 +178,10 @@ def test_a_piece_whose_inputs_changed_under_it_has_passed_for_neither_state(repo
 def test_a_failed_piece_keeps_its_seed_until_it_passes(repository):
     prepare(repository, piece("a", "test -e fixed"), piece("b"))
     assert check(repository.folder, "--seed=1")[::2] == (1, {"a": "1", "b": "1"})
+    prepare(repository, piece("a", missing="needs wine"), piece("b"))
+    check(repository.folder)
+    assert blocking(repository) == {"a": "failed"}
+    prepare(repository, piece("a", "test -e fixed"), piece("b"))
     write(repository, "fixed", "")
     assert check(repository.folder, "--seed=2")[::2] == (0, {"a": "1", "b": "2"})
     write(repository, "fixed", "again")
@@ -203,7 +207,7 @@ def test_an_interrupted_run_stops_its_pieces_and_resumes(repository, number):
 
     prepare(repository, piece("done"), endless("front"), piece("later"), endless("back", in_background=True))
     files = [repository.folder / "build" / name for name in ("front", "back")]
-    with subprocess.Popen([*CHECKS, "release"], cwd=repository.folder) as first:
+    with subprocess.Popen([*CHECKS, "release", "--seed=1"], cwd=repository.folder) as first:
         try:
             eventually(
                 lambda: all(each.exists() and each.read_text() for each in files), "two running pieces"
@@ -215,8 +219,17 @@ def test_an_interrupted_run_stops_its_pieces_and_resumes(repository, number):
             first.send_signal(number)
     assert first.returncode == 130
     assert not any(Path(f"/proc/{pid}").exists() for pid in pids)
-    assert blocking(repository) == dict.fromkeys(["front", "later", "back"], "not run")
-    assert repeated(repository) == {"front", "later", "back"}
+    assert blocking(repository) == {"front": "unfinished", "later": "not run", "back": "unfinished"}
+    assert check(repository.folder, "--seed=2")[::2] == (0, {"front": "1", "later": "2", "back": "1"})
+
+
+def test_no_run_starts_beside_the_piece_of_a_killed_one(repository):
+    prepare(repository, piece("a", "echo $$ >build/pid; kill -9 $PPID; exec tail -f LICENSE"))
+    assert check(repository.folder)[0] == -signal.SIGKILL
+    try:
+        assert "already running" in check(repository.folder)[1]
+    finally:
+        os.kill(int((repository.folder / "build/pid").read_text()), signal.SIGKILL)
 
 
 def test_a_waiver_names_a_piece_and_a_reason_and_reaches_the_tag(repository):
@@ -224,7 +237,12 @@ def test_a_waiver_names_a_piece_and_a_reason_and_reaches_the_tag(repository):
     check(repository.folder)
     assert blocking(repository, "a/1: known") == {"a/2": "incomplete"}
     both = "a/1: a bug of the test; see #7; a/2: Wine is missing: ask Zoë;"
-    for waive, word in {"a/1; a/2: why": "no reason", "a/1:": "no reason", "a: why": "no such"}.items():
+    for waive, word in {
+        "a/1; a/2: why": "no reason",
+        "a/1:": "no reason",
+        "a: why": "no such",
+        "a/1: x; a/1: y": "twice",
+    }.items():
         assert word in repository.release(VERSION, waive).stderr
     assert "has passed" in repository.release(VERSION, f"{both} good: why").stderr
     assert repository.release(VERSION, both).returncode == 0
@@ -242,8 +260,10 @@ def test_a_nightly_part_is_dated_only_if_all_its_pieces_pass(repository):
     status, _, seeds = check(repository.folder, "--seed=5", kind="nightly")
     assert (status, seeds) == (4, {"whole": "5", "half/1": "5"})
     assert set(blocking(repository)) == {"whole", "half/1", "half/2"}
-    output = check(repository.folder, "whole")[1]
-    assert re.search(rf"whole +\d{{4}}-\d\d-\d\d, on {commit}\n +half +none", output)
+    prepare(repository, piece("whole", "false"), piece("half/1"))
+    assert check(repository.folder, "whole", "--seed=6", kind="nightly")[0] == 1
+    output = check(repository.folder)[1]
+    assert re.search(rf"whole +\d{{4}}-\d\d-\d\d, on {commit}; FAILED .*SEED=6\n +half +none", output)
 
 
 def test_mistakes_are_refused_with_their_cause(repository):

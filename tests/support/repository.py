@@ -22,7 +22,7 @@ NOON = 1_800_014_400
 
 CATALOGUE = """
 from tools.checks.piece import Piece
-PROGRAMS = ()
+check_machine = lambda: None
 release_pieces = nightly_pieces = lambda tree: {}
 """
 

@@ -8,9 +8,7 @@ The exit status is 0 if all chosen pieces have passed, 1 if one has failed, and 
 """
 
 import argparse
-import fcntl
 import secrets
-import shutil
 import signal
 import sys
 import time
@@ -21,8 +19,8 @@ from textwrap import indent
 
 from tools.checks import catalogue, runner
 from tools.checks.piece import Piece
-from tools.checks.record import NightlyPass, Outcome, Record, Result, outcome_of
-from tools.checks.tree import RECORD, ROOT, Tree, git, has_changes
+from tools.checks.record import NightlyHistory, Outcome, Record, Result, outcome_of
+from tools.checks.tree import RECORD, Tree, git, has_changes
 from tools.pythons import faster_python
 
 SEEDS_MAX = 1_000_000_000
@@ -30,7 +28,7 @@ NOT_ALL_RAN = 4
 INTERRUPTED = 130
 
 
-def release_checks(words: Sequence[str], seed: int) -> int:
+def release_checks(words: Sequence[str], seed: int, lock: int) -> int:
     tree, record = Tree(), Record()
     pieces = catalogue.release_pieces(tree)
     chosen = choose(pieces, words)
@@ -42,40 +40,46 @@ def release_checks(words: Sequence[str], seed: int) -> int:
     print(f"{len(chosen) - len(left)} of {len(chosen)} pieces have passed for this tree; {len(left)} to run")
 
     def keep(piece: Piece, result: Result, remark: str) -> None:
-        record.release[piece.name] = result
-        record.save()
+        record.add(piece, result)
         print_result(piece, result, remark)
 
-    run(left, {each.name: kept.get(each.name, seed) for each in left}, "release", keep)
+    run(left, {each.name: kept.get(each.name, seed) for each in left}, "release", lock, keep)
     tree = Tree()
     outcomes = record.outcomes(catalogue.release_pieces(tree), tree)
-    print_nightly_passes(catalogue.nightly_pieces(tree), record)
-    print_table(outcomes, record.release)
+    named = {name: each for name, each in outcomes.items() if not words or is_named(name, words)}
+    if not words:
+        print_nightly_history(catalogue.nightly_pieces(tree), record)
+    print_table(named, record.release)
     if blocking := sum(each is not Outcome.PASSED for each in outcomes.values()):
         print(f"\n`make release` will refuse: {blocking} of {len(outcomes)} pieces have not passed.")
     else:
         print(f"\nAll {len(outcomes)} pieces have passed for this tree. {RECORD} has the results.")
-    return exit_status([each for name, each in outcomes.items() if not words or is_named(name, words)])
+    return exit_status(list(named.values()))
 
 
-def nightly(words: Sequence[str], seed: int) -> int:
+def nightly(words: Sequence[str], seed: int, lock: int) -> int:
     record, results = Record(), dict[str, Result]()
     pieces = catalogue.nightly_pieces(Tree())
     chosen = choose(pieces, words)
     commit = git("rev-parse", "--short=8", "HEAD").strip() + " with uncommitted changes" * has_changes()
+    when = f"{datetime.now(UTC):%Y-%m-%d}, on {commit}"
 
     def keep(piece: Piece, result: Result, remark: str) -> None:
         results[piece.name] = result
         print_result(piece, result, remark)
         tree, part = Tree(), [each for each in pieces if each.part == piece.part]
         if all(outcome_of(results.get(each.name), each, tree) is Outcome.PASSED for each in part):
-            record.nightly[piece.part] = NightlyPass(f"{datetime.now(UTC):%Y-%m-%d}", commit)
+            record.nightly[piece.part] = NightlyHistory(when)
+            record.save()
+        elif result.outcome is Outcome.FAILED:
+            passed = record.nightly.get(piece.part, NightlyHistory()).passed
+            record.nightly[piece.part] = NightlyHistory(passed, f"{when}, with SEED={seed}")
             record.save()
 
-    run(chosen, {each.name: seed for each in chosen}, "nightly", keep)
+    run(chosen, {each.name: seed for each in chosen}, "nightly", lock, keep)
     outcomes = {each.name: results[each.name].outcome for each in chosen}
     print_table(outcomes, results)
-    print(f"\nSEED={seed}. Commit {RECORD} to keep the date on which each part has passed.")
+    print(f"\nSEED={seed}. Each part that has passed or failed is noted in {RECORD}.")
     return exit_status(list(outcomes.values()))
 
 
@@ -93,16 +97,17 @@ def choose(pieces: Sequence[Piece], words: Sequence[str]) -> list[Piece]:
     return [each for each in pieces if not words or is_named(each.name, words)]
 
 
-def run(pieces: Sequence[Piece], seeds: Mapping[str, int], kind: str, report: runner.Report) -> None:
+def run(
+    pieces: Sequence[Piece], seeds: Mapping[str, int], kind: str, lock: int, report: runner.Report
+) -> None:
     if not pieces:
         return
     if faster := faster_python():
         print(f"{faster} is faster than this Python. To use it: make distclean; make setup PYTHON={faster}")
-    if missing := [each for each in catalogue.PROGRAMS if not shutil.which(each)]:
-        print(f"Some tests cannot run without {', '.join(missing)}. See docs/internals/tests.md.")
+    catalogue.check_machine()
     print(f"The output of each piece goes to {runner.LOGS / kind}.\n")
     began = time.monotonic()
-    runner.run(pieces, seeds, runner.LOGS / kind, report)
+    runner.run(pieces, seeds, runner.LOGS / kind, lock, report)
     print(f"\nThis run took {(time.monotonic() - began) / 60:.1f} minutes.")
 
 
@@ -111,7 +116,10 @@ def exit_status(outcomes: Sequence[Outcome]) -> int:
 
 
 def print_result(piece: Piece, result: Result, remark: str) -> None:
-    print(f"{result.outcome:<11}{piece.name:<28}{result.seconds:>5} s")
+    if result.outcome is Outcome.UNFINISHED:
+        print(f"{'started':<11}{piece.name:<28}seed {result.seed}")
+    else:
+        print(f"{result.outcome:<11}{piece.name:<28}{result.seconds} s")
     if remark:
         print(indent(remark, "    "))
 
@@ -127,11 +135,11 @@ def print_table(outcomes: Mapping[str, Outcome], results: Mapping[str, Result]) 
         print(f"{part:<12}{passed:>8}{minutes:>9.1f}{cpu:>7.1f}  {', '.join(others)}".rstrip())
 
 
-def print_nightly_passes(pieces: Sequence[Piece], record: Record) -> None:
+def print_nightly_history(pieces: Sequence[Piece], record: Record) -> None:
     print("\nLast passes of `make nightly`, which a release does not require:")
     for part in dict.fromkeys(each.part for each in pieces):
-        last = record.nightly.get(part)
-        print(f"  {part:<12}{f'{last.date}, on {last.commit}' if last else 'none recorded'}")
+        last = record.nightly.get(part, NightlyHistory())
+        print(f"  {part:<12}{last.passed or 'none recorded'}{last.failed and f'; FAILED {last.failed}'}")
 
 
 def main() -> int:
@@ -146,19 +154,13 @@ def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             signal.signal(number, signal.default_int_handler)
-    (ROOT / runner.LOGS).mkdir(parents=True, exist_ok=True)
-    with (ROOT / runner.LOGS / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("checks are already running in this clone; wait for them, or stop them")
-        try:
-            return (release_checks if given.kind == "release" else nightly)(words, given.seed)
-        except KeyboardInterrupt:
-            print(
-                "\nInterrupted." + " `make release-checks` continues from here." * (given.kind == "release")
-            )
-            return INTERRUPTED
+    try:
+        return (release_checks if given.kind == "release" else nightly)(
+            words, given.seed, runner.lock_clone()
+        )
+    except KeyboardInterrupt:
+        print("\nInterrupted." + " `make release-checks` continues from here." * (given.kind == "release"))
+        return INTERRUPTED
 
 
 if __name__ == "__main__":

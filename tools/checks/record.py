@@ -20,6 +20,8 @@ class Outcome(StrEnum):
     """A program was missing, or a test was skipped unexpectedly."""
     OUTDATED = "outdated"
     """It passed, but its inputs have changed since it began."""
+    UNFINISHED = "unfinished"
+    """It is running, or was interrupted."""
     NOT_RUN = "not run"
 
 
@@ -31,15 +33,17 @@ class Result:
     seconds: int = 0
     cpu_seconds: int = 0
     inputs: str = ""
-    """The hash of the command and the inputs."""
+    """The hash of the command and the inputs. Empty unless the command has run to its end."""
     read: list[str] = field(default_factory=list)
     """The inputs that the piece does not name, but was seen to read."""
 
 
 @dataclass(frozen=True)
-class NightlyPass:
-    date: str
-    commit: str
+class NightlyHistory:
+    passed: str = ""
+    """The date and the commit of the last pass."""
+    failed: str = ""
+    """The same for a later failure, with its seed."""
 
 
 class Record:
@@ -51,7 +55,7 @@ class Record:
                 name: Result(**each | {"outcome": Outcome(each["outcome"])})
                 for name, each in stored.get("release", {}).items()
             }
-            self.nightly = {name: NightlyPass(**each) for name, each in stored.get("nightly", {}).items()}
+            self.nightly = {name: NightlyHistory(**each) for name, each in stored.get("nightly", {}).items()}
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise SystemExit(
                 f"{RECORD} is damaged ({error}); restore it from git, or delete it to repeat all checks"
@@ -60,6 +64,13 @@ class Record:
     def outcomes(self, pieces: Iterable[Piece], tree: Tree) -> dict[str, Outcome]:
         """Returns how each release check stands for this tree."""
         return {piece.name: outcome_of(self.release.get(piece.name), piece, tree) for piece in pieces}
+
+    def add(self, piece: Piece, result: Result) -> None:
+        """Saves the result of a release check. A failure stands until the piece has run to its end again."""
+        last = self.release.get(piece.name)
+        if result.inputs or last is None or last.outcome is not Outcome.FAILED:
+            self.release[piece.name] = result
+            self.save()
 
     def save(self) -> None:
         """Replaces the file at once. Each entry has one line, so that git can merge two records."""

@@ -4,6 +4,7 @@ One piece runs in the foreground at a time, because tests with real servers miss
 They leave the cores idle for long, so deterministic pieces run beside them at the lowest priority.
 """
 
+import fcntl
 import os
 import re
 import signal
@@ -12,12 +13,11 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 from tools.checks.observer import VARIABLE as OPENED_FILE
 from tools.checks.piece import Piece
-from tools.checks.record import Outcome, Result, outcome_of
+from tools.checks.record import Outcome, Result
 from tools.checks.tree import ROOT, Tree
 from tools.pythons import Interpreter, installed_pythons, this_python
 
@@ -28,7 +28,8 @@ STOP_S = 20
 """Seconds that an interrupted piece has to stop its servers."""
 TAIL_LINES = 30
 NARROWING = re.compile(
-    r"MAKE\w+|MFLAGS|\w+_ARGS|PYTEST_\w+|PAXOS_RSM_\w+|HYPOTHESIS_\w+|MODEL_\w+|WORLD_SECONDS|CRASH_IMAGES|TEST_PYTHONS"
+    r"MAKE\w+|MFLAGS|\w+_(ARGS|EXAMPLES|SEED)|(PYTEST|PAXOS_RSM|HYPOTHESIS)_\w+|PYTHON(OPTIMIZE|PATH)"
+    r"|WORLD_SECONDS|CRASH_IMAGES|ETCD_STORES|ACCESS_CALLS|TEST_PYTHONS"
 )
 """Environment variables that could make a piece run only in part. Pieces do not inherit them."""
 SKIPPED = re.compile(r"^SKIPPED \[\d+\] (.*)", re.MULTILINE)
@@ -42,13 +43,13 @@ EXPECTED_SKIPS = re.compile(
 )
 
 Report = Callable[[Piece, Result, str], None]
-"""Gets each piece that has ended, its result, and what the user should know if it has not passed."""
+"""Gets a piece when it begins and ends, its result so far, and what the user should know if it has not passed."""
 
 
 class Job:
     """A running piece. It has its own session, which gives it a priority and lets one signal stop it."""
 
-    def __init__(self, piece: Piece, seed: int, python: Interpreter, logs: Path) -> None:
+    def __init__(self, piece: Piece, seed: int, python: Interpreter, logs: Path, lock: int) -> None:
         self.piece, self._seed, self._python = piece, seed, python
         self._log = logs / f"{piece.name.replace('/', '-')}.log"
         self._opened = ROOT / self._log.with_suffix(".opened")
@@ -72,6 +73,7 @@ class Job:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
+                pass_fds=[lock],  # if this program is killed, the next run does not start beside the piece
             )
         if piece.in_background:
             _lower_session_priority(self.process.pid)
@@ -82,10 +84,12 @@ class Job:
         seconds = round(time.monotonic() - self._began)
         outcome, remark = self._judge(status)
         read = self._tree.further_inputs(self.piece, os.fsdecode(self._opened.read_bytes()).splitlines())
+        if outcome is Outcome.PASSED and Tree().writes_of(self.piece, read) != self._tree.writes_of(
+            self.piece, read
+        ):
+            outcome, remark = Outcome.OUTDATED, "one of its inputs was written while it ran"
         inputs = self._tree.hash_of(self.piece, read)
         result = Result(outcome, self._seed, self._python.release, seconds, round(cpu_s), inputs, read)
-        if outcome_of(result, self.piece, Tree()) is Outcome.OUTDATED:
-            return replace(result, outcome=Outcome.OUTDATED), "its inputs changed while it ran"
         return result, remark and f"{remark}\nseed {self._seed}; the whole output is in {self._log}"
 
     def _judge(self, status: int) -> tuple[Outcome, str]:
@@ -113,8 +117,19 @@ def _lower_session_priority(pid: int) -> None:
                 time.sleep(0.1)
 
 
-def run(pieces: Sequence[Piece], seeds: Mapping[str, int], logs: Path, report: Report) -> None:
-    """Runs the pieces in their order. An exception, such as KeyboardInterrupt, stops the running ones unreported."""
+def lock_clone() -> int:
+    """Returns the descriptor of a lock that keeps other runs out. Ends the program if one has it."""
+    (ROOT / LOGS).mkdir(parents=True, exist_ok=True)
+    lock = os.open(ROOT / LOGS / "lock", os.O_RDONLY | os.O_CREAT, 0o666)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        sys.exit(f"checks are already running in this clone; `fuser -v {LOGS}/lock` lists their processes")
+    return lock
+
+
+def run(pieces: Sequence[Piece], seeds: Mapping[str, int], logs: Path, lock: int, report: Report) -> None:
+    """Runs the pieces in their order. An exception, such as KeyboardInterrupt, stops the running ones."""
     pythons = {**(installed_pythons() if any(each.python for each in pieces) else {}), "": this_python()}
     waiting, jobs = list[Piece](), dict[int, Job]()
     for piece in pieces:
@@ -129,7 +144,8 @@ def run(pieces: Sequence[Piece], seeds: Mapping[str, int], logs: Path, report: R
                 beside = sum(job.piece.in_background == piece.in_background for job in jobs.values())
                 if beside < (BACKGROUND_PIECES if piece.in_background else 1):
                     waiting.remove(piece)
-                    job = Job(piece, seeds[piece.name], pythons[piece.python], logs)
+                    report(piece, Result(Outcome.UNFINISHED, seeds[piece.name]), "")
+                    job = Job(piece, seeds[piece.name], pythons[piece.python], logs, lock)
                     jobs[job.process.pid] = job
             pid, status, usage = os.wait4(-1, 0)
             if ended := jobs.pop(pid, None):
