@@ -17,7 +17,7 @@ from paxos_rsm.api.identity import Identities
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.core.replica.api import ReplicaHandle, ReplicaStatus
+from paxos_rsm.core.replica.handle import ReplicaHandle, ReplicaStatus
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig, settings_to_show

@@ -1,4 +1,4 @@
-"""Explains the findings of ``core/replica/state_check.py`` in the log and the status."""
+"""Explains the findings of ``core/replica/checks/state_check.py`` in the log and the status."""
 
 import asyncio
 import logging
@@ -8,7 +8,7 @@ from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.api.hosting import Hosting
 from paxos_rsm.api.log_summaries import BatchSummarizer
 from paxos_rsm.core.paxos.types import Batch
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.core.transport.handshake import shown
 
 log = logging.getLogger(__name__)

@@ -7,8 +7,8 @@ A session with very little in flight does not wait.
 import asyncio
 from typing import Protocol
 
-from paxos_rsm.core.replica.api import ReplicaHandle
-from paxos_rsm.core.replica.local_sessions import SMALL_FRAME_BYTES
+from paxos_rsm.core.replica.frames.local_sessions import SMALL_FRAME_BYTES
+from paxos_rsm.core.replica.handle import ReplicaHandle
 
 FRAMES_SHARE = 0.75
 """Share of the limit for pending bytes that busy sessions can use. The rest is for other sessions and unary calls."""

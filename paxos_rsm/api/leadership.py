@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from paxos_rsm.api.identity import status_of
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.machines.kv.types import KvError
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.codes import StatusCode

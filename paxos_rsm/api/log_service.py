@@ -6,7 +6,7 @@ from paxos_rsm.api.log_summaries import BatchSummarizer, member_changes
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.paxos.log import entry_bytes
 from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, ConfigChange, Entry, Slot
-from paxos_rsm.core.replica.api import DecidedLog
+from paxos_rsm.core.replica.handle import DecidedLog
 from paxos_rsm.errors import OutOfRange, Unavailable
 from paxos_rsm.wire.server_call import ServerCall
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from paxos_rsm._proto import session_pb2
-from paxos_rsm.core.replica.local_sessions import Pending
+from paxos_rsm.core.replica.frames.local_sessions import Pending
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.types import Command, KvError
 from paxos_rsm.wire.codes import StatusCode

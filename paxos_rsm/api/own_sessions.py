@@ -24,7 +24,7 @@ from itertools import chain
 from typing import Any, Protocol
 
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX, commands_frame
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.settings.definitions import Tuning

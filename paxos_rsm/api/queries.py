@@ -23,7 +23,7 @@ from paxos_rsm.api.large_answers import LargeAnswers
 from paxos_rsm.api.observers import CallCounter
 from paxos_rsm.api.stream_lanes import StreamLane
 from paxos_rsm.api.waiting_queries import WaitingQueries
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.failures import describe_failure

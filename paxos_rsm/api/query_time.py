@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 
 AGE_MS = 100
 """Maximum age of the time that a query sees, in milliseconds."""

@@ -5,7 +5,7 @@ session, and no other user can open it again. Its stream ends when the user gets
 """
 
 from paxos_rsm.api.identity import Claim, Identities, Login, claim_of, status_of
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import SessionExpired
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.wire.codes import StatusError

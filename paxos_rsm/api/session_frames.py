@@ -9,8 +9,8 @@ from paxos_rsm.api.frame_line import FrameLine
 from paxos_rsm.api.methods import failure_of, parse
 from paxos_rsm.api.observers import CallCounter, LatencyObserver, RequestSampler
 from paxos_rsm.core.codec.frames import caller_field
-from paxos_rsm.core.replica.api import ReplicaHandle
-from paxos_rsm.core.replica.local_sessions import Attachment, Pending
+from paxos_rsm.core.replica.frames.local_sessions import Attachment, Pending
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import InvalidArgument, PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.util.structs import record

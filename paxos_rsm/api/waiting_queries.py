@@ -17,7 +17,7 @@ from paxos_rsm.api.stream_lanes import (
     Wake,
     start_work,
 )
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.failures import guarded
 

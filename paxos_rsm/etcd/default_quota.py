@@ -1,7 +1,7 @@
 """The quota that fits a server's memory, and the one that a new cluster gets without ``--quota-backend-bytes``."""
 
 from paxos_rsm._proto import admin_pb2
-from paxos_rsm.core.replica.api import PeersView
+from paxos_rsm.core.replica.handle import PeersView
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.os.memory_limit import memory_limit_bytes
 

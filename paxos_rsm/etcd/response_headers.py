@@ -7,7 +7,7 @@ store's newest.
 from collections.abc import Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 
 
 class Headers:

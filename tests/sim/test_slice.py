@@ -21,7 +21,7 @@ def test_a_seed_is_green(seed):
 @pytest.mark.slow
 @pytest.mark.timeout(0)
 def test_many_leases_make_the_timers_rebuild_a_queue():
-    with BranchCounter(["paxos_rsm.core.replica.timers"]) as counter:
+    with BranchCounter(["paxos_rsm.core.replica.timing.timers"]) as counter:
         (rebuild,) = (name for name in counter.branches if "len(queue.heap)" in name)
         for seed in range(1, 25):
             assert not MemberRun(seed, EVENTS, {"grants": 0.7, "objects": False}).simulate().failure

@@ -15,7 +15,7 @@ from paxos_rsm.cli.service import as_owner
 from paxos_rsm.core.datadir.dry_files import DryFiles
 from paxos_rsm.core.datadir.owners import check_owners, chown_command, foreign_files
 from paxos_rsm.core.datadir.verify import DirectoryVerdict, verify
-from paxos_rsm.core.replica.forked_logs import FORKED, SEE_FORKS
+from paxos_rsm.core.replica.checks.forked_logs import FORKED, SEE_FORKS
 from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import ReadGranted
 from paxos_rsm.core.paxos.types import Slot
-from paxos_rsm.core.replica.forked_logs import LogForked
+from paxos_rsm.core.replica.checks.forked_logs import LogForked
 from paxos_rsm.util.structs import mutable
 
 ReadDone = Callable[[Slot | None], None]

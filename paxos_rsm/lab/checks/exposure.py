@@ -8,7 +8,7 @@ from paxos_rsm.core.datadir.identity import read_identity
 from paxos_rsm.core.datadir.initial import INITIAL_NAME
 from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
 from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WritePromise
-from paxos_rsm.core.replica.snapshot_keeper import newest_valid_snapshot
+from paxos_rsm.core.replica.driver.snapshot_keeper import newest_valid_snapshot
 from paxos_rsm.core.wal.recovery import LOG_NAME, read_log
 from paxos_rsm.errors import StorageError
 from paxos_rsm.lab.checks.oracle import DiskModel

@@ -10,7 +10,7 @@ from itertools import chain
 from struct import Struct
 
 from paxos_rsm.core.paxos.types import NodeId
-from paxos_rsm.core.replica.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.checks.comparison import Difference, StateVerdict
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.machines.slices import Slices
 

@@ -10,12 +10,12 @@ from paxos_rsm.core.paxos.messages import Envelope
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import Write, WriteCompacted
 from paxos_rsm.core.paxos.types import Slot
-from paxos_rsm.core.replica.comparison import Difference, StateVerdict
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.checks.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.driver.loop import ReplicaLoop
+from paxos_rsm.core.replica.driver.snapshot_keeper import Done, Work, newest_valid_snapshot
+from paxos_rsm.core.replica.members.roster import InitialCluster
 from paxos_rsm.core.replica.replica import Effects
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
-from paxos_rsm.core.replica.roster import InitialCluster
-from paxos_rsm.core.replica.snapshot_keeper import Done, Work, newest_valid_snapshot
 from paxos_rsm.core.replica.surroundings import Clock, Peers
 from paxos_rsm.core.wal.segments import SegmentLog
 from paxos_rsm.errors import DiskFull, MachineFailed

@@ -9,7 +9,7 @@ from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.client.transport.window import Command, Window
 from paxos_rsm.core.codec.frames import caller_field
 from paxos_rsm.core.paxos.types import Slot
-from paxos_rsm.core.replica.local_sessions import Attachment
+from paxos_rsm.core.replica.frames.local_sessions import Attachment
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.lab.checks.executions import Executions
 from paxos_rsm.lab.checks.oracle import Oracle

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.core.replica.comparison import StateVerdict
+from paxos_rsm.core.replica.checks.comparison import StateVerdict
 from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
 from paxos_rsm.lab.bank.features import Feature
 from paxos_rsm.lab.checks.answer_checks import judge

@@ -6,7 +6,7 @@ from weakref import WeakValueDictionary
 
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.paxos.types import NodeId
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.driver.loop import ReplicaLoop
 from paxos_rsm.core.replica.replica import Effects
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.lab.checks.oracle import DiskModel, Oracle

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from paxos_rsm.api.figures import MachineFigures, ObjectCalls
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import MachineFailed, Unavailable
 from paxos_rsm.machines.base import VERSION
 from paxos_rsm.objects.machine.object_machine import ObjectMachine

@@ -9,7 +9,7 @@ import msgspec
 from paxos_rsm._proto.admin_pb2 import ObjectOverview, StatusResponse
 from paxos_rsm.api.hosting import Hosting, StoreHosting, class_path
 from paxos_rsm.core.datadir.backup_format import STORE_WITH_OBJECTS
-from paxos_rsm.core.replica.api import ReplicaHandle, StateView
+from paxos_rsm.core.replica.handle import ReplicaHandle, StateView
 from paxos_rsm.machines.base import Caller, StateMachine
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.objects.hosting.figures import ObjectFigures

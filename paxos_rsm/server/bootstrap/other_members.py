@@ -13,7 +13,7 @@ from paxos_rsm.util.addresses import is_loopback
 if TYPE_CHECKING:  # workers import this module, too
     from paxos_rsm.core.datadir.directory import DataDirectory
     from paxos_rsm.core.paxos.membership import Configuration
-    from paxos_rsm.core.replica.api import ReplicaHandle
+    from paxos_rsm.core.replica.handle import ReplicaHandle
 
 OTHERS_NAME = "others"
 POLL_S = 1.0

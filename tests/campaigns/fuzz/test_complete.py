@@ -49,7 +49,7 @@ LEFT_OUT = {
 }
 
 NOT_FROM_OUTSIDE = {
-    "core.replica.snapshot_policy:SnapshotPolicy._staggered_bytes": "reads a hash that it has computed",
+    "core.replica.snapshots.snapshot_policy:SnapshotPolicy._staggered_bytes": "reads a hash that it has computed",
     "etcd.revision_notes:_read": "reads the server's own file, and ignores an invalid one",
     "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
     "client.transport.credentials:Credentials._postpone_others_if_healthy": "reads one enum, and ignores anything else",
@@ -57,8 +57,8 @@ NOT_FROM_OUTSIDE = {
     "core.transport.grpcio_peers:_serve": "passes this server's own responses to grpcio",
     "rpc.grpcio_channel:GrpcioCall._requests": "passes this process's own requests to grpcio",
     "settings.definitions:_id_of": "bytes of a hash",
-    "core.replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
-    "core.replica.founding:_restore": "passes on the result of read_slices",
+    "core.replica.driver.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
+    "core.replica.driver.founding:_restore": "passes on the result of read_slices",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:SimpleVersionedMachine.restore": "calls SimpleMachine.restore, and compares two versions",
     "machines.required:StateMachine.restore": "a Protocol",
@@ -69,8 +69,8 @@ NOT_FROM_OUTSIDE = {
     "celery:_restore": "reads one time with datetime.fromisoformat, and restarts the entry if that fails",
     "objects.machine.operations:collected": "any bytes are an index, and the executor checks the joined parts",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
-    "core.replica.founding:restore_initial": "passes on the result of read_slices",
-    "core.replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
+    "core.replica.driver.founding:restore_initial": "passes on the result of read_slices",
+    "core.replica.driver.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
     "etcd.default_quota:default_quota_bytes": "reads one number from the reports that the overview decodes",
     "etcd.gateway.gateway_lines:JsonLines.parts": "reads the responses of the same server",
     "etcd.gateway.gateway_lines:_value_of": "reads the same responses",

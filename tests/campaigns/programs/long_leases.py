@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 from paxos_rsm.config import Tuning
-from paxos_rsm.core.replica.lease_ages import PRECISION, AgeRules
+from paxos_rsm.core.replica.timing.lease_ages import PRECISION, AgeRules
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseNotFound, Unavailable
 from paxos_rsm.etcd import store_leases
 from paxos_rsm.lab.world.random_faults import DRIFT

@@ -9,7 +9,7 @@ from paxos_rsm import _version
 from paxos_rsm.api.admin_service import AdminService
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.core.replica.ticker import NO_AGE_MS
+from paxos_rsm.core.replica.driver.ticker import NO_AGE_MS
 from paxos_rsm.errors import DiskFull, Unavailable
 from paxos_rsm.server.kinds import hosting_of
 from paxos_rsm.wire.codes import StatusCode

@@ -11,7 +11,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.api.identity import SERVER
-from paxos_rsm.core.replica.local_sessions import Attachment
+from paxos_rsm.core.replica.frames.local_sessions import Attachment
 from paxos_rsm.errors import LogIOError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import SetRules

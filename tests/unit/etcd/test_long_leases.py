@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxos_rsm.core.codec.frames import decode_frame, encode_frame, register_frame
-from paxos_rsm.core.replica.lease_ages import PAIR, AgeRules
+from paxos_rsm.core.replica.timing.lease_ages import PAIR, AgeRules
 from paxos_rsm.etcd import store_leases
 from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.machines.frames import Frame

@@ -94,7 +94,7 @@ async def test_a_logged_in_client_survives_token_expiry_and_a_leader_crash_but_n
 
 @pytest.mark.slow
 async def test_two_divergent_members_log_it_and_keep_serving(caplog):
-    """``unit/core/replica/test_rebuilding.py`` shows what follows if a majority agrees."""
+    """``unit/core/replica/checks/test_rebuilding.py`` shows what follows if a majority agrees."""
     async with staged_cluster(2) as stages, stages[0].client() as client:
         await client.put("lost", "")
         await until(lambda: len(stages[1].machine))

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from paxos_rsm.core.codec.frames import decode_frame
-from paxos_rsm.core.replica.snapshot_keeper import RETRY_MS
+from paxos_rsm.core.replica.driver.snapshot_keeper import RETRY_MS
 from paxos_rsm.errors import ClientError, MachineFailed
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.wire.codes import StatusCode

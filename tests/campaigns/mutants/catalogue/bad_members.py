@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 BAD_MEMBERS = (
     Mutant(
         name="no-median-of-clocks",
-        at="core.replica.voter_clocks:VoterClocks.day_ms",
+        at="core.replica.timing.voter_clocks:VoterClocks.day_ms",
         old="else median_ms",
         new="else own_ms",
         rule="a majority gives the time",
@@ -14,7 +14,7 @@ BAD_MEMBERS = (
     ),
     Mutant(
         name="slow-clock-is-kept",
-        at="core.replica.voter_clocks:VoterClocks.day_ms",
+        at="core.replica.timing.voter_clocks:VoterClocks.day_ms",
         old="abs(own_ms - median_ms)",
         new="own_ms - median_ms",
         rule="a majority gives the time",
@@ -32,11 +32,11 @@ BAD_MEMBERS = (
     ),
     Mutant(
         name="decided-writes-forwarded-again",
-        at="core.replica.local_sessions:LocalSessions.resend_all",
+        at="core.replica.frames.local_sessions:LocalSessions.resend_all",
         old="is_lagging and",
         new="False and",
         rule="an overload ends",
         why="each election adds a lagging follower's pending writes to its backlog",
-        tests=("tests/unit/core/replica/test_lagging_forwarder.py",),
+        tests=("tests/unit/core/replica/frames/test_lagging_forwarder.py",),
     ),
 )

@@ -61,14 +61,14 @@ LOST_FILES = (
     ),
     _Mutant(
         name="deleted-snapshot-not-replaced",
-        at="core.replica.snapshot_keeper:SnapshotKeeper._check_files",
+        at="core.replica.driver.snapshot_keeper:SnapshotKeeper._check_files",
         old="replica.snapshot_policy.lost(newest)",
         new="pass",
         why="the compacted slots are only in memory",
     ),
     _Mutant(
         name="vote-before-the-state-is-saved",
-        at="core.replica.loop:ReplicaLoop._release",
+        at="core.replica.driver.loop:ReplicaLoop._release",
         old="if self.snapshots.saving:",
         new="if False:",
         world=(("delete", 0.3), ("snapshot", 0.3), ("wipe", 0.0), ("flip", 0.0)),

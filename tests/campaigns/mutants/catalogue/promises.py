@@ -130,7 +130,7 @@ PROMISES = (
     ),
     Mutant(
         name="formed-before-all-have-met",
-        at="core.replica.roster:Roster.meet",
+        at="core.replica.members.roster:Roster.meet",
         old="founders.keys() == set(initial.member_ids)",
         new="2 * len(founders) > len(initial.member_ids)",
         rule="rule 9",

@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 REGRESSIONS = (
     Mutant(
         name="waiting-session-not-kept-alive",
-        at="core.replica.local_sessions:LocalSessions._send_keepalives",
+        at="core.replica.frames.local_sessions:LocalSessions._send_keepalives",
         old="if self.ticks.now >=",
         new="if not session.pending and self.ticks.now >=",
         rule="liveness",

@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 SNAPSHOTS = (
     Mutant(
         name="log-compacted-beyond-the-snapshot",
-        at="core.replica.snapshot_policy:SnapshotPolicy.taken",
+        at="core.replica.snapshots.snapshot_policy:SnapshotPolicy.taken",
         old="self._compact_through(slot)",
         new="self._node.released_through",
         rule="rule 7",
@@ -125,7 +125,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="damaged-snapshot-believed",
-        at="core.replica.snapshot_keeper:newest_valid_snapshot",
+        at="core.replica.driver.snapshot_keeper:newest_valid_snapshot",
         old="for _ in slices: pass",
         new="del slices",
         rule="rule 7",

@@ -30,7 +30,7 @@ STATES = (
     ),
     Mutant(
         name="majority-blamed",
-        at="core.replica.comparison:Comparison._find",
+        at="core.replica.checks.comparison:Comparison._find",
         old="""
             if digest != mine:
                 return self._difference(StateVerdict.MINORITY, [n for n in theirs if theirs[n] == digest])
@@ -61,7 +61,7 @@ STATES = (
     ),
     Mutant(
         name="rebuilt-beside-its-old-snapshots",
-        at="core.replica.transfer:Transfer.drop",
+        at="core.replica.snapshots.transfer:Transfer.drop",
         old="self._tasks.append(DropSnapshots())",
         new="pass",
         rule="rule 7",

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm.api.queries import until_readable
 from paxos_rsm.core.codec.frames import commands_frame
-from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from tests.stage import staged, until
 from tests.unit.core.replica.harness import Journal, Sink
 

@@ -35,7 +35,7 @@ def violations(source):
 
 
 @pytest.mark.parametrize(
-    "path", sorted(Path(replica.__file__).parent.glob("*.py")), ids=lambda path: path.name
+    "path", sorted(Path(replica.__file__).parent.rglob("*.py")), ids=lambda path: path.name
 )
 def test_the_driver_uses_only_the_interface_of_the_node(path):
     assert list(violations(path.read_text(encoding="utf-8"))) == []

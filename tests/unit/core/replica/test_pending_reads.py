@@ -5,7 +5,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from paxos_rsm.core.paxos.ready import ReadGranted
-from paxos_rsm.core.replica.forked_logs import LogForked
+from paxos_rsm.core.replica.checks.forked_logs import LogForked
 from paxos_rsm.core.replica.pending_reads import REQUESTS_MAX, PendingReads
 
 RESEND_TICKS = 10

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm.core.codec.boots import BOOTS_MAX
 from paxos_rsm.core.datadir.identity import read_identity, write_identity
 from paxos_rsm.core.paxos.settings import Settings
-from paxos_rsm.core.replica.founding import recovered_node
+from paxos_rsm.core.replica.driver.founding import recovered_node
 from paxos_rsm.core.transport.handshake import PeerBook, RefusalReason, check_hello
 from paxos_rsm.errors import RefusedByCluster
 from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles

@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.core.codec.frames import decode_frame
-from paxos_rsm.core.replica.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.checks.comparison import Difference, StateVerdict
 from paxos_rsm.lab.checks.executions import Executions, WatchedMachine
 from paxos_rsm.lab.checks.marks import Flaws, Marks
 from paxos_rsm.lab.checks.workload import KvWorkload

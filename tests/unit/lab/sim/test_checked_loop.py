@@ -3,8 +3,8 @@
 import pytest
 
 from paxos_rsm.api.kv_codec import encode_command
-from paxos_rsm.core.replica.comparison import Difference, StateVerdict
-from paxos_rsm.core.replica.loop import REBUILDS_MAX
+from paxos_rsm.core.replica.checks.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.driver.loop import REBUILDS_MAX
 from paxos_rsm.core.replica.replica import Replica
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.sim.checked_loop import CHECK_TURNS

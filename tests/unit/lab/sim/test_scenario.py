@@ -7,7 +7,7 @@ import pytest
 
 from paxos_rsm.core.codec.frames import timeouts_frame
 from paxos_rsm.core.paxos.settings import Settings
-from paxos_rsm.core.replica.timers import TIMEOUTS_MAX
+from paxos_rsm.core.replica.timing.timers import TIMEOUTS_MAX
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
 from paxos_rsm.lab.sim.environment import SimEnvironment

@@ -23,7 +23,7 @@ pytestmark = simulated
 @pytest.fixture(autouse=True)
 def only_requested_snapshots(monkeypatch):
     """Lets a test end a server before its first snapshot."""
-    monkeypatch.setattr("paxos_rsm.core.replica.snapshot_policy.SnapshotPolicy.is_due", False)
+    monkeypatch.setattr("paxos_rsm.core.replica.snapshots.snapshot_policy.SnapshotPolicy.is_due", False)
 
 
 def store():
