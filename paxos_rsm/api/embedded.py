@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import Awaitable
 from weakref import WeakSet
 
-from paxos_rsm.api.identity import SERVER
-from paxos_rsm.api.own_sessions import OwnSessions, fail
-from paxos_rsm.api.queries import PendingQuery, Queries
+from paxos_rsm.api.callers.identity import SERVER
+from paxos_rsm.api.reads.queries import PendingQuery, Queries
+from paxos_rsm.api.sessions.own_sessions import OwnSessions, fail
 from paxos_rsm.errors import DeadlineExceeded, Unavailable, UnknownOutcome
 from paxos_rsm.settings.definitions import Tuning
 

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from paxos_rsm.api.identity import status_of
+from paxos_rsm.api.callers.identity import status_of
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.machines.kv.types import KvError
 from paxos_rsm.settings.definitions import Tuning

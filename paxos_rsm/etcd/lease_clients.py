@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.api.identity import CallOrigin
+from paxos_rsm.api.callers.identity import CallOrigin
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 
 SPARE = 1_000

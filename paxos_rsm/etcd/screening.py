@@ -5,7 +5,7 @@ part by itself, in steps. The services and the state machine repeat these checks
 """
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.api.identity import Claimant, Login, claim_of, status_of
+from paxos_rsm.api.callers.identity import Claimant, Login, claim_of, status_of
 from paxos_rsm.api.kv_codec import ops_left, part_from_pb
 from paxos_rsm.api.rights import ANYBODY, ROOT
 from paxos_rsm.etcd.rights import RIGHTS

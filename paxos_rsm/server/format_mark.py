@@ -11,7 +11,7 @@ opens its directory. It then finds no quorum, and stops when a peer refuses its 
 from collections.abc import Sequence
 
 from paxos_rsm._proto.kv_pb2 import SetRulesRequest
-from paxos_rsm.api.identity import SERVER
+from paxos_rsm.api.callers.identity import SERVER
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.datadir.directory import DataDirectory

@@ -13,7 +13,7 @@ Errors have etcd's messages and the code UNKNOWN.
 from contextlib import aclosing
 
 from paxos_rsm._proto import election_pb2 as pb
-from paxos_rsm.api.identity import Login
+from paxos_rsm.api.callers.identity import Login
 from paxos_rsm.etcd.locks.local_kv import LocalKv
 from paxos_rsm.etcd.locks.queue_callers import QueueCallers
 from paxos_rsm.locking.lock_queue import LockQueue

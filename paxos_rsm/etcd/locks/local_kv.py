@@ -14,9 +14,9 @@ from contextlib import contextmanager
 from typing import Any, cast
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.api.identity import LOG_IN, Login, status_of
+from paxos_rsm.api.callers.identity import LOG_IN, Login, status_of
 from paxos_rsm.api.kv_codec import Request, command_from_request, fill_kv, request_from_pb, result_to_pb
-from paxos_rsm.api.own_sessions import OwnSessions
+from paxos_rsm.api.sessions.own_sessions import OwnSessions
 from paxos_rsm.etcd.service_calls import STOPPED, EtcdCalls
 from paxos_rsm.etcd.watch.watch_hub import HubWatch, KeyEvent, WatchHub
 from paxos_rsm.locking.queue_entries import entry_key

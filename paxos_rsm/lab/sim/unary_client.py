@@ -1,6 +1,6 @@
 """A simulated client that makes unary calls, like clients of etcd.
 
-Its commands travel in the sessions of the servers that it calls (``api/own_sessions.py``). It never repeats a
+Its commands travel in the sessions of the servers that it calls (``api/sessions/own_sessions.py``). It never repeats a
 call. So each command must be executed at most once, and not at all if the server refused it.
 """
 

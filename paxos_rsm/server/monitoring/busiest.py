@@ -16,7 +16,7 @@ from heapq import nlargest
 from typing import Any, NamedTuple, TypeVar
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.api.identity import CallOrigin, address_of
+from paxos_rsm.api.callers.identity import CallOrigin, address_of
 from paxos_rsm.api.kv_codec import decode_command
 from paxos_rsm.machines.kv.types import Txn
 from paxos_rsm.wire.server_call import ServerCall

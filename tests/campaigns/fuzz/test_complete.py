@@ -80,7 +80,7 @@ NOT_FROM_OUTSIDE = {
     "servicer.compatibility:_requires_utf8": "parses a constant",
     "servicer.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
     "servicer.terms:Terms.__init__": "reads what a member has logged; an error stops the server",
-    "api.reflection:_v1alpha_pool": "reads our own descriptors",
+    "api.admin.reflection:_v1alpha_pool": "reads our own descriptors",
     "objects.hosting.contained:_receive": "reads its own child, over a private socket pair",
     "objects.hosting.contained:_forward": "reads the same child, and drops a record after any error",
     "objects.hosting.worker:_as_json": "reads what it has just written",

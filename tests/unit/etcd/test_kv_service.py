@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.api.identity import SERVER
+from paxos_rsm.api.callers.identity import SERVER
 from paxos_rsm.core.replica.frames.local_sessions import Attachment
 from paxos_rsm.errors import LogIOError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.machines.kv.store import MultiVersionStore

@@ -1,6 +1,6 @@
 """The clients of leases are remembered as long as the leases exist."""
 
-from paxos_rsm.api.identity import CallOrigin
+from paxos_rsm.api.callers.identity import CallOrigin
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.etcd import lease_clients
 from paxos_rsm.etcd.lease_clients import LeaseClients

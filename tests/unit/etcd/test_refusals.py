@@ -8,7 +8,7 @@ import logging
 import pytest
 from google.protobuf import json_format
 
-from paxos_rsm.api.own_sessions import SESSION_COUNT
+from paxos_rsm.api.sessions.own_sessions import SESSION_COUNT
 from paxos_rsm.core.paxos.configuration_changes import AddMember
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.machines.kv.types import Compact, LeaseGrant, Put

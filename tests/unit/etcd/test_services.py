@@ -1,6 +1,6 @@
 """Which of etcd's services a server offers, depending on its state machine."""
 
-from paxos_rsm.api.identity import Claim, Identities
+from paxos_rsm.api.callers.identity import Claim, Identities
 from paxos_rsm.wire.codes import StatusCode
 from tests.integration.raw import METHODS, path_of
 from tests.stage import simulated, staged

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.api.identity import SERVER
+from paxos_rsm.api.callers.identity import SERVER
 from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.paxos.ready import WriteAccepted, WriteCompacted, WriteDecided

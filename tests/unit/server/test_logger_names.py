@@ -6,6 +6,7 @@ from importlib import import_module
 
 PACKAGES = "api", "core.replica", "servicer", "objects.hosting"
 RELEASED = (
+    "api.differences",
     *(f"services.{name}" for name in ("health", "own_sessions", "queries", "rpc", "waiting_queries")),
     *(f"services.servicer.{name}" for name in ("calls", "machine", "port", "receipts", "terms")),
     *(f"server.objects.{name}" for name in ("contained", "worker")),

@@ -48,7 +48,7 @@ ACCESS = (
     ),
     Mutant(
         name="login-outlives-its-password",
-        at="api.identity:Identities.has_ended",
+        at="api.callers.identity:Identities.has_ended",
         old="password_hash != self._password_hash(caller.user)",
         new="False",
         rule="permissions",
@@ -66,7 +66,7 @@ ACCESS = (
     ),
     Mutant(
         name="reads-need-no-right",
-        at="api.identity:Identities.query_refusal",
+        at="api.callers.identity:Identities.query_refusal",
         old="self._machine.query_refusal(caller, request)",
         new="None",
         rule="permissions",

@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from paxos_rsm import AsyncClient, Compacted, InvalidArgument, ResourceExhausted, Unavailable
 from paxos_rsm._proto import watch_pb2
-from paxos_rsm.api.session_service import SessionService
+from paxos_rsm.api.sessions.session_service import SessionService
 from paxos_rsm.client.transport.failure_detector import FailureDetector, ServerTimeouts
 from paxos_rsm.client.transport.own_cluster import OwnCluster
 from paxos_rsm.client.watches import watch_stream

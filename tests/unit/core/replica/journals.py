@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxos_rsm.api.queries import until_readable
+from paxos_rsm.api.reads.queries import until_readable
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from tests.stage import staged, until

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.api.own_sessions import OwnSessions
+from paxos_rsm.api.sessions.own_sessions import OwnSessions
 from paxos_rsm.core.codec.frames import expire_frame
 from paxos_rsm.errors import Unavailable, UnknownOutcome
 from paxos_rsm.lab.sim import unary_client

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.api.identity import CallOrigin
+from paxos_rsm.api.callers.identity import CallOrigin
 from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.machines.kv.types import CompareTarget, KvCompare, LeaseGrant, Put, Range, Txn
 from paxos_rsm.server.monitoring import busiest

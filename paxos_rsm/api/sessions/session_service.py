@@ -32,15 +32,15 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.frame_line import FrameLine
 from paxos_rsm.api.leadership import Leadership
 from paxos_rsm.api.methods import Methods, failure_of, parse, status_of_error
 from paxos_rsm.api.observers import LatencyObserver, RequestSampler
-from paxos_rsm.api.queries import Queries
-from paxos_rsm.api.session_access import SessionAccess
-from paxos_rsm.api.session_frames import FrameIntake, SessionFrames
-from paxos_rsm.api.session_outbox import SessionOutbox
-from paxos_rsm.api.session_reads import SessionRead, SessionReads
+from paxos_rsm.api.reads.queries import Queries
+from paxos_rsm.api.sessions.frame_line import FrameLine
+from paxos_rsm.api.sessions.session_access import SessionAccess
+from paxos_rsm.api.sessions.session_frames import FrameIntake, SessionFrames
+from paxos_rsm.api.sessions.session_outbox import SessionOutbox
+from paxos_rsm.api.sessions.session_reads import SessionRead, SessionReads
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX
 from paxos_rsm.errors import (
     InvalidArgument,

@@ -5,7 +5,7 @@ from itertools import repeat
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.api.kv_codec import encode_large_result, encode_result
-from paxos_rsm.api.large_answers import FREE_STEPS, LargeAnswers, Recipient
+from paxos_rsm.api.reads.large_answers import FREE_STEPS, LargeAnswers, Recipient
 from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES, is_large
 from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put, Range, Txn

@@ -1,8 +1,8 @@
 """``Admin.Log``: pages of this server's decided entries. It reads the log in memory, and needs no leader."""
 
 from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.api.admin.log_summaries import BatchSummarizer, member_changes
 from paxos_rsm.api.hosting import Hosting
-from paxos_rsm.api.log_summaries import BatchSummarizer, member_changes
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.paxos.log import entry_bytes
 from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, ConfigChange, Entry, Slot

@@ -10,7 +10,7 @@ from examples.counter import Counter
 from examples.inventory import Inventory
 from paxos_rsm._proto import session_pb2
 from paxos_rsm._proto.kv_pb2 import KvCommand
-from paxos_rsm.api.log_summaries import STEP_COMMANDS, BatchSummarizer, member_changes
+from paxos_rsm.api.admin.log_summaries import STEP_COMMANDS, BatchSummarizer, member_changes
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes

@@ -11,7 +11,7 @@ import pytest
 
 from paxos_rsm import Replicated, command, query
 from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.api.query_time import AGE_MS
+from paxos_rsm.api.reads.query_time import AGE_MS
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects

@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.api import stream_lanes
-from paxos_rsm.api.stream_lanes import StreamLane, StreamLanes
+from paxos_rsm.api.reads import stream_lanes
+from paxos_rsm.api.reads.stream_lanes import StreamLane, StreamLanes
 
 
 class Member:

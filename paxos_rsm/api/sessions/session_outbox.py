@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.session_reads import ReadPause, SessionRead
+from paxos_rsm.api.sessions.session_reads import ReadPause, SessionRead
 from paxos_rsm.errors import ResourceExhausted
 from paxos_rsm.util.structs import mutable, record
 from paxos_rsm.wire.limits import SMALL_BYTES

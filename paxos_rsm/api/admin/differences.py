@@ -5,13 +5,13 @@ import logging
 from collections import Counter
 
 from paxos_rsm._proto.admin_pb2 import StatusResponse
+from paxos_rsm.api.admin.log_summaries import BatchSummarizer
 from paxos_rsm.api.hosting import Hosting
-from paxos_rsm.api.log_summaries import BatchSummarizer
 from paxos_rsm.core.paxos.types import Batch
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.core.transport.handshake import shown
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxos_rsm.api.differences")  # operators filter by this name
 
 POLL_S = 0.5
 METHODS_MAX = 8

@@ -13,8 +13,8 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.session_service import READ_BYTES
-from paxos_rsm.api.signed_tokens import SignedTokens
+from paxos_rsm.api.callers.signed_tokens import SignedTokens
+from paxos_rsm.api.sessions.session_service import READ_BYTES
 from paxos_rsm.core.codec.frames import (
     commands_frame,
     effects_field,
@@ -29,7 +29,7 @@ from paxos_rsm.wire.limits import KIB, MIB
 from paxos_rsm.wire.memory_budget import MemoryPool
 from tests.calls import SessionClient
 from tests.stage import REQUEST_BYTES_MAX, settle, simulated, staged, until
-from tests.unit.api.sessions import account_of, opened, streams
+from tests.unit.api.sessions.helpers import account_of, opened, streams
 from tests.unit.server.fakes import enable_auth, get, put
 
 pytestmark = simulated

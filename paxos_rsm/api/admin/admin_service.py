@@ -11,9 +11,9 @@ from dataclasses import field
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
-from paxos_rsm.api.differences import Differences
+from paxos_rsm.api.admin.differences import Differences
+from paxos_rsm.api.callers.identity import Identities
 from paxos_rsm.api.hosting import Hosting
-from paxos_rsm.api.identity import Identities
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.paxos.membership import Member

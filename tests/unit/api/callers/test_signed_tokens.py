@@ -5,7 +5,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-from paxos_rsm.api.signed_tokens import SignedTokens, signed_tokens
+from paxos_rsm.api.callers.signed_tokens import SignedTokens, signed_tokens
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.wire.codes import StatusError
 from tests.support.certificates import Authority

@@ -11,9 +11,9 @@ from unittest.mock import Mock
 import pytest
 from grpc_health.v1 import health_pb2 as pb
 
-from paxos_rsm.api import health as health_module
-from paxos_rsm.api.health import NOT_SERVING, SERVICE, SERVICE_UNKNOWN, SERVING, HealthService
-from paxos_rsm.api.queries import until_readable
+from paxos_rsm.api.admin import health as health_module
+from paxos_rsm.api.admin.health import NOT_SERVING, SERVICE, SERVICE_UNKNOWN, SERVING, HealthService
+from paxos_rsm.api.reads.queries import until_readable
 from paxos_rsm.errors import Unavailable
 from paxos_rsm.wire.codes import StatusCode
 from tests.calls import refused

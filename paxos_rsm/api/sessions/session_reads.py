@@ -11,11 +11,11 @@ from enum import Enum, auto
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.large_answers import Reading, Recipient
 from paxos_rsm.api.methods import failure_of
 from paxos_rsm.api.observers import LatencyObserver
-from paxos_rsm.api.queries import PendingQuery, Queries
-from paxos_rsm.api.session_access import SessionAccess
+from paxos_rsm.api.reads.large_answers import Reading, Recipient
+from paxos_rsm.api.reads.queries import PendingQuery, Queries
+from paxos_rsm.api.sessions.session_access import SessionAccess
 from paxos_rsm.errors import DeadlineExceeded, PaxosRsmError, Unavailable
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.util.structs import mutable

@@ -4,7 +4,7 @@ The server adds the user to each frame, and checks each query right before it is
 session, and no other user can open it again. Its stream ends when the user gets another password or is deleted.
 """
 
-from paxos_rsm.api.identity import Claim, Identities, Login, claim_of, status_of
+from paxos_rsm.api.callers.identity import Claim, Identities, Login, claim_of, status_of
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import SessionExpired
 from paxos_rsm.machines.kv.access import OLD_REVISION

@@ -6,8 +6,8 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_reflection.v1alpha import reflection_pb2 as pb
 
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.api import health
-from paxos_rsm.api.reflection import NAMES, ReflectionService
+from paxos_rsm.api.admin import health
+from paxos_rsm.api.admin.reflection import NAMES, ReflectionService
 from paxos_rsm.wire.codes import StatusCode
 from tests.unit.server.fakes import serving
 

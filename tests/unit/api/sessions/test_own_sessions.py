@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from examples.counter import Counter
-from paxos_rsm.api.own_sessions import SESSION_COUNT, OwnSessions
+from paxos_rsm.api.sessions.own_sessions import SESSION_COUNT, OwnSessions
 from paxos_rsm.core.codec.frames import decode_frame, expire_frame
 from paxos_rsm.core.replica.frames import local_sessions
 from paxos_rsm.errors import ResourceExhausted, Unavailable, UnknownOutcome

@@ -22,9 +22,9 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
+from paxos_rsm.api.callers.signed_tokens import SignedTokens, SignedUser
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.api.observers import Auditor
-from paxos_rsm.api.signed_tokens import SignedTokens, SignedUser
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import (
     INVALID_TOKEN,

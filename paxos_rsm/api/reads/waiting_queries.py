@@ -7,8 +7,8 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from paxos_rsm.api.query_time import QueryTime
-from paxos_rsm.api.stream_lanes import (
+from paxos_rsm.api.reads.query_time import QueryTime
+from paxos_rsm.api.reads.stream_lanes import (
     PAUSE_SHARE,
     QUERIES_PER_SLICE,
     SLICE_S,

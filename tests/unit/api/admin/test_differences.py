@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from examples.counter import Counter
-from paxos_rsm.api import differences
+from paxos_rsm.api.admin import differences
 from paxos_rsm.core.transport.transport import Transport
 from paxos_rsm.machines.base import VERSION, SimpleVersionedMachine
 from tests.stage import Stage, simulated, staged_cluster, until

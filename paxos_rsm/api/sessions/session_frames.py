@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.frame_line import FrameLine
 from paxos_rsm.api.methods import failure_of, parse
 from paxos_rsm.api.observers import CallCounter, LatencyObserver, RequestSampler
+from paxos_rsm.api.sessions.frame_line import FrameLine
 from paxos_rsm.core.codec.frames import caller_field
 from paxos_rsm.core.replica.frames.local_sessions import Attachment, Pending
 from paxos_rsm.core.replica.handle import ReplicaHandle

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.api.identity import SERVER, Claim, Identities, claim_of
+from paxos_rsm.api.callers.identity import SERVER, Claim, Identities, claim_of
+from paxos_rsm.api.callers.signed_tokens import SignedTokens
 from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.api.signed_tokens import SignedTokens
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import INVALID_TOKEN, OLD_REVISION, ROOT, USER_EMPTY, USER_NOT_FOUND
 from paxos_rsm.machines.kv.access_commands import (

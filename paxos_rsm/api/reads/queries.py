@@ -17,12 +17,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from paxos_rsm.api.identity import Identities
+from paxos_rsm.api.callers.identity import Identities
 from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.api.large_answers import LargeAnswers
 from paxos_rsm.api.observers import CallCounter
-from paxos_rsm.api.stream_lanes import StreamLane
-from paxos_rsm.api.waiting_queries import WaitingQueries
+from paxos_rsm.api.reads.large_answers import LargeAnswers
+from paxos_rsm.api.reads.stream_lanes import StreamLane
+from paxos_rsm.api.reads.waiting_queries import WaitingQueries
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from paxos_rsm import _version
-from paxos_rsm.api.admin_service import AdminService
+from paxos_rsm.api.admin.admin_service import AdminService
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.replica.driver.ticker import NO_AGE_MS

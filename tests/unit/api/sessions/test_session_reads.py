@@ -12,8 +12,8 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.api.identity import SERVER
-from paxos_rsm.api.large_answers import FREE_STEPS
+from paxos_rsm.api.callers.identity import SERVER
+from paxos_rsm.api.reads.large_answers import FREE_STEPS
 from paxos_rsm.errors import DeadlineExceeded
 from paxos_rsm.machines.kv.access_commands import ChangePassword
 from paxos_rsm.wire.codes import StatusCode
@@ -21,7 +21,7 @@ from paxos_rsm.wire.limits import MIB
 from paxos_rsm.wire.memory_budget import MemoryPool
 from tests.calls import SessionClient
 from tests.stage import settle, simulated, staged, until
-from tests.unit.api.sessions import account_of, opened, streams
+from tests.unit.api.sessions.helpers import account_of, opened, streams
 from tests.unit.server.fakes import enable_auth, get, other_work, put
 
 pytestmark = simulated

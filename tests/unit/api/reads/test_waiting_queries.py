@@ -8,7 +8,7 @@ import pytest
 from examples.work_queue import WorkQueue
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.api.waiting_queries import QUERIES_PER_SLICE
+from paxos_rsm.api.reads.waiting_queries import QUERIES_PER_SLICE
 from paxos_rsm.machines.base import Position
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
@@ -164,7 +164,7 @@ class ReadsTime(CountedQueue):
 
 @pytest.mark.parametrize("make", [CountedQueue, AlwaysChanged, ReadsTime])
 async def test_only_an_applied_slot_repeats_a_query_of_a_raw_machine(make, monkeypatch):
-    monkeypatch.setattr("paxos_rsm.api.query_time.AGE_MS", -1)  # as if each commit took longer
+    monkeypatch.setattr("paxos_rsm.api.reads.query_time.AGE_MS", -1)  # as if each commit took longer
     async with staged(make()) as stage, stage.client() as client:
         worker = asyncio.create_task(client.query(b"ready", wait_s=60))
         await settle()
@@ -226,7 +226,7 @@ async def test_slow_queries_pause_four_times_as_long_as_they_ran(
 ):
     """Three queries of 2 s each run from time 100 to 106. Without CPU time, each counts as 0.25 s."""
     waiting._loop = loop = SlowLoop()
-    monkeypatch.setattr("paxos_rsm.api.stream_lanes.thread_time", float if is_frozen else loop.time)
+    monkeypatch.setattr("paxos_rsm.api.reads.stream_lanes.thread_time", float if is_frozen else loop.time)
     for slot in (1, 2):
         for _ in range(3):
             waiting.add(60, lambda has_changed: loop.repeat_a_query(has_changed))
