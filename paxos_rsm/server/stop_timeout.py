@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
-from paxos_rsm.server.service_manager import ServiceManager
+from paxos_rsm.server.systemd import ServiceManager
 
 STOP_TIMEOUT_S = 10.0
 """Seconds without progress after the grace period. A disk that does not answer must not keep a process alive."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.failures import BadInput, describe
-from paxos_rsm.cli.service import as_owner
+from paxos_rsm.cli.systemd_unit import as_owner
 from paxos_rsm.core.datadir.dry_files import DryFiles
 from paxos_rsm.core.datadir.owners import check_owners, chown_command, foreign_files
 from paxos_rsm.core.datadir.verify import DirectoryVerdict, verify

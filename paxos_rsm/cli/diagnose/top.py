@@ -22,9 +22,9 @@ from paxos_rsm.cli.answers import with_id_format
 from paxos_rsm.cli.connect import connected, run
 from paxos_rsm.cli.diagnose.top_screen import draw
 from paxos_rsm.cli.failures import describe
+from paxos_rsm.cli.local_endpoints import default_to_local_service
 from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import TABLE_WIDTH_PIPED, print_json
-from paxos_rsm.cli.service_endpoints import default_to_local_service
 from paxos_rsm.cli.value_types import DURATION
 from paxos_rsm.errors import DeadlineExceeded, Unavailable
 

@@ -13,7 +13,7 @@ import pytest
 
 from paxos_rsm.config import OPTIONS, load_config
 from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
-from paxos_rsm.server.service_manager import PINGS
+from paxos_rsm.server.systemd import PINGS
 from paxos_rsm.util.tls.certificates import issue
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import TIMEOUT_S, eventually

@@ -4,9 +4,10 @@ import logging
 import pkgutil
 from importlib import import_module
 
-PACKAGES = "api", "core.replica", "servicer", "objects.hosting"
+PACKAGES = "api", "core.replica", "objects.hosting", "server", "servicer"
 RELEASED = (
     "api.differences",
+    "server.service_manager",
     *(f"services.{name}" for name in ("health", "own_sessions", "queries", "rpc", "waiting_queries")),
     *(f"services.servicer.{name}" for name in ("calls", "machine", "port", "receipts", "terms")),
     *(f"server.objects.{name}" for name in ("contained", "worker")),

@@ -1,4 +1,4 @@
-"""Lets a command that is typed into a shell act as the service would: as its user, and with its settings."""
+"""Lets a command that is typed into a shell act as the systemd unit would: as its user, and with its settings."""
 
 import errno
 import os

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from paxos_rsm.cli.service import as_owner, repair_config
+from paxos_rsm.cli.systemd_unit import as_owner, repair_config
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from paxos_rsm.server.service_manager import ServiceManager
+from paxos_rsm.server.systemd import ServiceManager
 
 PING = b"\nWATCHDOG=1"
 

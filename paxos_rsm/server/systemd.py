@@ -12,7 +12,7 @@ import socket
 from collections.abc import Mapping
 from contextlib import suppress
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxos_rsm.server.service_manager")  # operators filter by this name
 
 PINGS = 4
 """Pings in each watchdog interval. So a command may block the event loop for at least three quarters of it."""
