@@ -30,7 +30,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Self, TypeVar
 
-import paxos_rsm
 from paxos_rsm.client.transport.endpoints import Endpoint, advertised, parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.datadir.identity import coming_identity
@@ -442,7 +441,7 @@ def _log(fields: Mapping[str, Any]) -> None:
     """Logs a message of the server in this process."""
     extra = {name: value for name, value in fields.items() if name not in ("time", "level", "logger", "msg")}
     text = f"{printable(fields['msg'])} {fields_text(extra)}".rstrip()
-    logger = logging.getLogger(f"{paxos_rsm.__name__}.{fields['logger']}")
+    logger = logging.getLogger(f"paxos_rsm.{fields['logger']}")
     level = logging.getLevelNamesMapping().get(fields["level"].upper(), logging.ERROR)
     logger.log(level, "%s", text, extra={name: extra[name] for name in extra.keys() - STANDARD})
 
