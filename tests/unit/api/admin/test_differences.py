@@ -84,13 +84,13 @@ def records(caplog, level):
     return [
         each.getMessage()
         for each in caplog.records
-        if (each.name, each.levelno) == (differences.__name__, level)
+        if (each.name, each.levelno) == (differences.log.name, level)
     ]
 
 
 @pytest.mark.slow
 async def test_a_difference_is_explained_with_its_slots_and_the_rarest_method_first(caplog):
-    caplog.set_level(logging.INFO, differences.__name__)
+    caplog.set_level(logging.INFO, differences.log.name)
     async with staged_cluster(3, TillWithFee) as stages:
         first, _, odd = stages
         await call(first, ADD)
