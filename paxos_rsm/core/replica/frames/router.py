@@ -9,10 +9,11 @@
 A frame can be lost anywhere on this way. Its session therefore keeps it until it is applied here, and ``outgoing`` is
 only the *line* of frames to send next. After a change of leader:
 
-1. ``Node.route`` changes. While it is None, the router drops the line.
+1. ``Node.route`` changes. While it is None, the router drops the line, except that bulk data first waits.
 2. The first turn with a new route refills the line with all unapplied frames (``LocalSessions.resend_all``).
+   A lagging follower with many of them first probes which ones the log already has.
 3. The router sends the line by that route, behind a notice if the state machine needs one.
-4. The old leader may have logged some of these frames too. ``SessionMachine`` executes each command once (rule 11).
+4. The old leader may have logged some of these frames too. ``SessionMachine`` still executes each command only once.
 """
 
 from collections.abc import Sequence
@@ -134,7 +135,7 @@ class FrameRouter:
         """Proposes a leader's notice. Its time ends deadlines, so they must not count from a follower's earlier one.
 
         A huge frame gets none, because it may fit only into an empty queue. The start of its batch got one. A mark
-        gets none, because a notice can raise the version of an idle machine, which ends the way back.
+        gets none, because a notice can raise the version of an idle machine, and so prevent a rollback of its code.
         """
         node, notices = self._node, self._notices
         if notices is not None and node.leadership and self._can_make_notice():
