@@ -17,7 +17,7 @@ ACCESS = (
         new="command.success",
         rule="permissions",
         why="a transaction whose condition fails writes keys that its user may not write",
-        world=USERS,
+        world=(*USERS, ("servers", 1), ("phase2", 0), ("reads", 0.1), ("objects", False)),
     ),
     Mutant(
         name="previous-value-needs-no-right",

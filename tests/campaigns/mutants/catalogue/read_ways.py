@@ -4,6 +4,10 @@ from tests.campaigns.mutants.mutant import Edit, Mutant
 
 HANDED_OVER = (("hold_ticks", 8), ("hand-over", 0.1))
 VARIED = (("hold_ticks", 8), ("reads_vary", True))
+MANY_QUORUM_READS = (
+    *(("quorum_reads", True), ("reads_vary", False), ("reads", 0.6)),
+    *(("servers", 3), ("phase2", 0), ("objects", False)),
+)
 """Worlds in which some members do not hold for as long as the leader asks."""
 
 READ_WAYS = (
@@ -105,6 +109,7 @@ READ_WAYS = (
         new="self._core.log.decided_through",
         rule="rule 8",
         why="for a quorum read, acceptors report the highest decided slot instead of the highest accepted one",
+        world=MANY_QUORUM_READS,
     ),
     Mutant(
         name="quorum-read-that-does-not-wait",
@@ -152,5 +157,6 @@ READ_WAYS = (
         new="0",
         rule="rule 8",
         why="a server counts itself in the quorum of a read, but ignores what it has accepted",
+        world=MANY_QUORUM_READS,
     ),
 )
