@@ -8,13 +8,15 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
 from tests.integration.waiting import eventually
 from tests.support.repository import repository  # noqa: F401 (fixture)
 from tools.checks.catalogue import PYTEST
-from tools.checks.piece import Piece
+from tools.checks.piece import Lane, Piece
+from tools.checks.runner import may_start
 from tools.checks.tree import RECORD
 
 CHECKS = sys.executable, "-u", "-m", "tools.checks"
@@ -73,7 +75,7 @@ def blocking(repository, waive=""):
 
 
 def test_a_release_follows_the_checks_and_commits_their_record(repository):
-    prepare(repository, piece("a"), piece("b/1", in_background=True))
+    prepare(repository, piece("a"), piece("b/1", lane="background"))
     assert blocking(repository) == {"a": "not run", "b/1": "not run"}
     assert check(repository.folder, "b", "--seed=7")[::2] == (0, {"b/1": "7"})
     assert blocking(repository) == {"a": "not run"}
@@ -205,7 +207,7 @@ def test_an_interrupted_run_stops_its_pieces_and_resumes(repository, number):
             name, f"test -e build/{name} || {{ echo $$ >build/{name}; exec tail -f LICENSE; }}", **options
         )
 
-    prepare(repository, piece("done"), endless("front"), piece("later"), endless("back", in_background=True))
+    prepare(repository, piece("done"), endless("front"), piece("later"), endless("back", lane="background"))
     files = [repository.folder / "build" / name for name in ("front", "back")]
     with subprocess.Popen([*CHECKS, "release", "--seed=1"], cwd=repository.folder) as first:
         try:
@@ -230,6 +232,16 @@ def test_no_run_starts_beside_the_piece_of_a_killed_one(repository):
         assert "already running" in check(repository.folder)[1]
     finally:
         os.kill(int((repository.folder / "build/pid").read_text()), signal.SIGKILL)
+
+
+def test_only_pieces_of_different_lanes_run_side_by_side():
+    lanes = get_args(Lane)
+    pairs = {(new, old) for new in lanes for old in lanes if may_start(new, [old])}
+    assert {each for each in pairs if "background" not in each} == {
+        ("servers", "compute"),
+        ("compute", "servers"),
+    }
+    assert all(may_start(each, ["background"] * 2) == (each != "background") for each in lanes)
 
 
 def test_a_waiver_names_a_piece_and_a_reason_and_reaches_the_tag(repository):

@@ -1,6 +1,15 @@
 """The unit of work that is run, recorded and waived."""
 
 from dataclasses import dataclass
+from typing import Literal
+
+Lane = Literal["alone", "servers", "compute", "background"]
+"""Says which pieces run side by side.
+
+Tests with real servers mostly wait, so one piece of ``servers`` runs beside one of ``compute``. A piece that measures
+times runs ``alone``. Pieces in the ``background`` always run, but get only idle CPU time. They must not depend on a
+clock, or start a session.
+"""
 
 
 @dataclass(frozen=True)
@@ -11,8 +20,7 @@ class Piece:
     """For ``sh``, in the project's root. ``$PYTHON``, ``$VENV`` and ``$SEED`` keep it the same in every run."""
     inputs: tuple[str, ...] = ()
     """Files and folders on which the result depends, besides the shared code and what its tests are seen to read."""
-    in_background: bool = False
-    """Whether it may run on idle CPU time only. Such a piece must not depend on a clock, or start a session."""
+    lane: Lane = "alone"
     python: str = ""
     """The version of ``$PYTHON``, such as ``3.15``. Empty: the interpreter that runs this program."""
     missing: str = ""

@@ -1,8 +1,4 @@
-"""Runs pieces, and judges how each has ended.
-
-One piece runs in the foreground at a time, because tests with real servers miss their deadlines on a crowded machine.
-They leave the cores idle for long, so deterministic pieces run beside them at the lowest priority.
-"""
+"""Runs pieces in their lanes, and judges how each has ended."""
 
 import fcntl
 import os
@@ -16,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tools.checks.observer import VARIABLE as OPENED_FILE
-from tools.checks.piece import Piece
+from tools.checks.piece import Lane, Piece
 from tools.checks.record import Outcome, Result
 from tools.checks.tree import ROOT, Tree
 from tools.pythons import Interpreter, installed_pythons, this_python
@@ -66,7 +62,7 @@ class Job:
         with (ROOT / self._log).open("w") as log:
             print(*map("=".join, variables.items()), f"\n{piece.command}\n", file=log, flush=True)
             self.process = subprocess.Popen(
-                [*(("nice", "-n", "19") if piece.in_background else ()), "sh", "-c", piece.command],
+                [*(("nice", "-n", "19") if piece.lane == "background" else ()), "sh", "-c", piece.command],
                 cwd=ROOT,
                 env=environment,
                 stdin=subprocess.DEVNULL,
@@ -75,7 +71,7 @@ class Job:
                 start_new_session=True,
                 pass_fds=[lock],  # if this program is killed, the next run does not start beside the piece
             )
-        if piece.in_background:
+        if piece.lane == "background":
             _lower_session_priority(self.process.pid)
 
     def conclude(self, status: int, cpu_s: float) -> tuple[Result, str]:
@@ -128,6 +124,12 @@ def lock_clone() -> int:
     return lock
 
 
+def may_start(lane: Lane, running: Sequence[Lane]) -> bool:
+    if lane == "background":
+        return running.count(lane) < BACKGROUND_PIECES
+    return set(running) - {"background"} <= {"servers": {"compute"}, "compute": {"servers"}}.get(lane, set())
+
+
 def run(pieces: Sequence[Piece], seeds: Mapping[str, int], logs: Path, lock: int, report: Report) -> None:
     """Runs the pieces in their order. An exception, such as KeyboardInterrupt, stops the running ones."""
     pythons = {**(installed_pythons() if any(each.python for each in pieces) else {}), "": this_python()}
@@ -141,8 +143,7 @@ def run(pieces: Sequence[Piece], seeds: Mapping[str, int], logs: Path, lock: int
     try:
         while waiting or jobs:
             for piece in list(waiting):
-                beside = sum(job.piece.in_background == piece.in_background for job in jobs.values())
-                if beside < (BACKGROUND_PIECES if piece.in_background else 1):
+                if may_start(piece.lane, [job.piece.lane for job in jobs.values()]):
                     waiting.remove(piece)
                     report(piece, Result(Outcome.UNFINISHED, seeds[piece.name]), "")
                     job = Job(piece, seeds[piece.name], pythons[piece.python], logs, lock)
