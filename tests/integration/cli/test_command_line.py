@@ -137,8 +137,9 @@ def test_top_shows_the_leader_locks_and_failures_in_a_terminal(new_cluster):
     assert LEAVES_SCREEN in screen.written
 
 
-def test_client_commands_run_on_windows_and_the_server_refuses(cluster):
+def test_client_commands_run_on_windows_and_the_server_refuses(cluster, monkeypatch):
     """All commands except servers, as far as Linux can show it (tests/support/as_on_windows.py)."""
+    monkeypatch.delenv("PAXOS_RSM_LONG_TESTS", raising=False)  # `server` warns of unknown variables
 
     def on_windows(*line):
         words = [sys.executable, "-m", "tests.support.as_on_windows", *line]
