@@ -137,7 +137,7 @@ def test_a_change_repeats_exactly_the_pieces_that_depend_on_it(repository):
         piece("reads", f"{PYTEST} -n 1 tests/test_reads.py"),
         piece("lists", f"{PYTEST} tests/test_lists.py"),
         test_reads="import tests.interop.cases\ndef test_a(): open('docs/a.md').close()",
-        test_lists="import glob\ndef test_a(): assert glob.glob('docs/operate/*') is not None",
+        test_lists="import glob\ndef test_a(): glob.glob('docs/operate/*'); open('tools/checks/observer.py').close()",
     )
     everything = repeated(repository)
     assert len(everything) == 4
@@ -149,6 +149,7 @@ def test_a_change_repeats_exactly_the_pieces_that_depend_on_it(repository):
         "docs/operate/new.md": {"site", "lists"},
         "tests/interop/service.proto": {"reads"},
         "tests/test_other.py": set(),
+        "tools/checks/other.py": set(),
         "tests/helper.py": everything,
     }.items():
         write(repository, file, "# changed")

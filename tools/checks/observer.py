@@ -14,7 +14,9 @@ VARIABLE = "CHECKS_OPENED_FILE"
 
 
 def observe(root: Path, output: str) -> None:
-    descriptor, seen = os.open(output, os.O_WRONLY | os.O_APPEND | os.O_CREAT), set[str]()
+    descriptor = os.open(output, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+    # Hypothesis reads the source of every loaded module, so also that of this plugin.
+    seen = {f"{root}/tools/checks/{name}.py" for name in ("__init__", "observer")}
     prefixes = {"open": f"{root}/", "os.scandir": f"{root}/docs/", "os.listdir": f"{root}/docs/"}
 
     def hook(event: str, arguments: tuple[Any, ...]) -> None:

@@ -33,7 +33,7 @@ SKIPPED = re.compile(r"^SKIPPED \[\d+\] (.*)", re.MULTILINE)
 COLOUR = re.compile(r"\x1b\[[\d;]*m")
 EXPECTED_SKIPS = re.compile(
     r"test_newer_syntax\.py.*: needs Python 3\."  # `newest` runs them
-    r"|: only in the long form"  # `slow` and `cases` run them
+    r"|: only in the long form"  # CI or `make nightly` runs them
     r"|: RangeStream needs etcd 3\.7"  # a comparison with a release that Debian lacks
     r"|: no seed is pinned"
 )
