@@ -69,6 +69,7 @@ def test_the_fixtures_work_and_a_failed_test_shows_the_logs_and_stops_its_server
     (tmp_path / "test_users.py").write_text(USER_TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     command = [sys.executable, "-m", "pytest", "-p", "paxos_rsm.testing.pytest_plugin", "--strict-markers"]
+    command += [f"--basetemp={tmp_path}/temp"]  # otherwise it deletes the large folders of earlier runs
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=200, check=False
