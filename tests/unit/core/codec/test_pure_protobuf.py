@@ -42,8 +42,9 @@ def test_no_module_catches_only_the_error_of_the_c_extension():
 
 @pytest.mark.slow
 def test_codecs_health_and_reflection_work_on_pure_python(request):
-    unit, subjects = Path(__file__).parents[2], ("kv_codec", "plain_txn", "health", "reflection")
-    tests = [unit / "core/codec", *(unit / f"api/test_{each}.py" for each in subjects)]
+    unit = Path(__file__).parents[2]
+    files = "test_kv_codec.py", "test_plain_txn.py", "admin/test_health.py", "admin/test_reflection.py"
+    tests = [unit / "core/codec", *(unit / "api" / each for each in files)]
     command = [
         sys.executable,
         "-m",
