@@ -35,6 +35,7 @@ EXPECTED_SKIPS = re.compile(
     r"test_newer_syntax\.py.*: needs Python 3\."  # `newest` runs them
     r"|: only in the long form"  # CI or `make nightly` runs them
     r"|: RangeStream needs etcd 3\.7"  # a comparison with a release that Debian lacks
+    r"|test_cpython_protocols\.py"  # conda-forge's Python lacks CPython's tests; `slow` still demands them
     r"|: no seed is pinned"
 )
 
