@@ -40,6 +40,7 @@ class TestService(_services.TestServiceServicer):  # type: ignore[misc]
         self.running = 0
         self.answered = 0
         self.cancelled = 0
+        self.finished_sleeps = 0
         self._call_ended: asyncio.Future[None] | None = None
 
     async def until(self, condition: Callable[["TestService"], bool]) -> None:
@@ -59,14 +60,14 @@ class TestService(_services.TestServiceServicer):  # type: ignore[misc]
             await _echo(request, context)
             sleep_ms = dict(context.invocation_metadata()).get(SLEEP_MS)
             if sleep_ms is not None:
-                await asyncio.sleep(int(sleep_ms) / 1000)
+                await self._sleep(int(sleep_ms) / 1000)
             return messages.SimpleResponse(payload=_payload(request.response_size))
 
     async def StreamingOutputCall(self, request: Any, context: Any) -> AsyncIterator[Any]:
         """Sends one message for each of the request's parameters."""
         with self._counted():
             await _echo(request, context)
-            async for response in _responses(request):
+            async for response in self._responses(request):
                 yield response
 
     async def StreamingInputCall(self, requests: AsyncIterator[Any], context: Any) -> Any:
@@ -84,8 +85,18 @@ class TestService(_services.TestServiceServicer):  # type: ignore[misc]
             async for request in requests:
                 await _echo(request, context, with_metadata=is_first)
                 is_first = False
-                async for response in _responses(request):
+                async for response in self._responses(request):
                     yield response
+
+    async def _responses(self, request: Any) -> AsyncIterator[Any]:
+        for parameters in request.response_parameters:
+            if parameters.interval_us:
+                await self._sleep(parameters.interval_us / 1_000_000)
+            yield messages.StreamingOutputCallResponse(payload=_payload(parameters.size))
+
+    async def _sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+        self.finished_sleeps += 1
 
     @contextmanager
     def _counted(self) -> Iterator[None]:
@@ -114,13 +125,6 @@ async def _echo(request: Any, context: Any, *, with_metadata: bool = True) -> No
     if status.code:
         code = next(each for each in grpc.StatusCode if each.value[0] == status.code)
         await context.abort(code, status.message)
-
-
-async def _responses(request: Any) -> AsyncIterator[Any]:
-    for parameters in request.response_parameters:
-        if parameters.interval_us:
-            await asyncio.sleep(parameters.interval_us / 1_000_000)
-        yield messages.StreamingOutputCallResponse(payload=_payload(parameters.size))
 
 
 def _payload(size: int) -> Any:

@@ -1,6 +1,5 @@
 """Clients of other implementations with our server: all cases, with and without TLS, and behind proxies."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -15,9 +14,10 @@ async def check(ended: Ended, ours: Ours) -> None:
     """Checks that every case has passed and that no call is left at the server."""
     assert not ended.output
     assert ended.code == 0
-    async with asyncio.timeout(10):
-        await ours.service.until(lambda service: not service.running)
-    assert ours.service.cancelled >= 4, "calls that the client gave up went on at the server"
+    await ours.service.until(lambda service: not service.running)
+    # Clients give up every call that sleeps. Some of those end before their handler starts, so the count varies.
+    assert not ours.service.finished_sleeps, "calls that the client gave up went on at the server"
+    assert ours.service.cancelled
 
 
 @pytest.mark.parametrize("client", CLIENTS)
