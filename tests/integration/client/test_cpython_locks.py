@@ -12,6 +12,7 @@ The adapters translate arguments and errors, and exclude nobody themselves. Thes
 """
 
 import itertools
+import sys
 import threading
 from collections import deque
 
@@ -100,7 +101,8 @@ def _adapters(request, kv):
 class TestLock(lock_tests.LockTests):
     test_repr = test_locked_repr = test_at_fork_reinit = test_reacquire = test_state_after_timeout = None
     # Early releases of Python 3.11 count the records that threading.current_thread() keeps for foreign threads.
-    test_thread_leak = None
+    if sys.version_info < (3, 11, 7):
+        test_thread_leak = None
 
 
 class TestSemaphore(lock_tests.BoundedSemaphoreTests):
