@@ -36,6 +36,7 @@ from paxos_rsm.util.determinism import (
     DeterminismWarning,
     warn,
 )
+from paxos_rsm.util.running import FINDINGS_VARIABLE
 
 
 @dataclass
@@ -237,3 +238,12 @@ def test_a_filter_that_names_the_warning_makes_it_an_error():
         pytest.raises(DeterminismWarning),
     ):
         warn("a finding")
+
+
+def test_a_skipped_breakpoint_reports_its_line_once(monkeypatch, tmp_path):
+    monkeypatch.setenv(FINDINGS_VARIABLE, str(tmp_path / "findings"))
+    monkeypatch.setenv("PYTHONBREAKPOINT", "paxos_rsm.util.determinism.skip_breakpoint")
+    monkeypatch.setattr(sys, "breakpointhook", sys.__breakpointhook__)
+    exec(compile("for _ in range(3):\n    breakpoint()", "seats.py", "exec"))
+    (line,) = (tmp_path / "findings").read_text().splitlines()
+    assert line.startswith("seats.py:2: breakpoint() is skipped")
