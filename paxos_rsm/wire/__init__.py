@@ -11,7 +11,7 @@
                  socket_end.SocketEnd                 a transport of the event loop
 
 The core (``http2``, ``header_blocks``, ``metadata``, ``codes``, ``limits``) has no clock and no socket.
-``inner_channel`` connects a channel to a server in the same process.
+``inner_channel`` begins a ServerCall for a client in the same process, without frames.
 
 ``lone_call`` uses none of them. It makes one call for a process that exits afterwards. ``http1`` serves HTTP/1.1.
 """
