@@ -6,6 +6,7 @@ from click.shell_completion import get_completion_class
 from paxos_rsm.cli.options import subcommand
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.usage import SectionCommand
+from paxos_rsm.util.os import system
 
 
 @click.command("help", cls=SectionCommand)
@@ -55,6 +56,6 @@ def completion(ctx: click.Context, shell: str) -> None:
     completion_class = get_completion_class(shell)
     if completion_class is None:
         raise click.UsageError(f"no completion for {shell}", ctx)
-    script = completion_class(ctx.find_root().command, {}, "paxos-rsm", "_PAXOS_RSM_COMPLETE")
+    script = completion_class(ctx.find_root().command, {}, system.UNIT, "_PAXOS_RSM_COMPLETE")
     # Not script.source(), because that checks the version of the bash on this machine, which may not be the user's.
     click.echo(script.source_template % script.source_vars())

@@ -8,11 +8,13 @@ import subprocess
 import sys
 import time
 from contextlib import closing, contextmanager
+from io import BytesIO
 from zipfile import ZipFile
 
 import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
+from tests.compatibility.record import unpack
 from tests.integration.deployment.units import skip_without_units
 from tests.integration.services.bank import CLASS, release
 from tests.integration.waiting import eventually
@@ -26,7 +28,10 @@ UPGRADES = "docs/operate/upgrades.md"
 MACHINE = "## Deploy a state machine"
 SERVICE = "## Deploy a gRPC service"
 SERVICE_PAGE = "docs/operate/deploy-a-service.md"
+CLUSTERS_PAGE = "docs/operate/several-clusters.md"
 RESTORE = "### Restore a service"
+BEFORE_NAMES = "0.10.0", "35da4167"
+"""The last release without named clusters, and its commit."""
 SERVERS = "db1", "db2", "db3"
 VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 FIREWALL = """nft -f - <<END
@@ -90,6 +95,21 @@ with grpc.secure_channel(address, grpc.ssl_channel_credentials(*files)) as chann
     except grpc.RpcError as error:
         print(error.code().name)
 """
+CALLER = """
+import grpc, pathlib, sys, time, bank_pb2, bank_pb2_grpc
+
+files = "certs/ca.crt", "callers/ann.key", "callers/ann.crt"
+credentials = grpc.ssl_channel_credentials(*(pathlib.Path("paxos", each).read_bytes() for each in files))
+while not pathlib.Path("enough").exists():
+    for address in sys.argv[1:]:
+        with grpc.secure_channel(address, credentials, [("grpc.use_local_subchannel_pool", 1)]) as channel:
+            request = bank_pb2.DepositRequest(name="steady", cents=1)
+            print(bank_pb2_grpc.BankStub(channel).Deposit(request, timeout=60).cents, flush=True)
+        time.sleep(0.2)
+"""
+"""Calls each member in turn, with a new connection and without retries. Ends at the first failure."""
+FILES_OF_THE_SERVICE = """cd /; find etc/paxos-rsm etc/default/paxos-rsm etc/systemd/system/paxos-rsm.service opt/paxos-rsm \\
+    usr/local/bin/paxos-rsm var/lib/paxos-rsm/identity ! -path '*__pycache__*' ! -type d -printf '%p %i %C@\\n' | sort"""
 
 
 class Reader:
@@ -403,6 +423,103 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     reader.type(full_stop)
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 9 @")
     assert deposit("db3", 2382, "callers/ann") == "ann 6"
+
+
+@pytest.mark.timeout(1800)
+def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers, tmp_path, tell):
+    def servers_of_the_service():
+        return [(each.services["paxos-rsm"].process.pid, each.type(FILES_OF_THE_SERVICE)) for each in servers]
+
+    def token():
+        as_app = "--cert paxos-keys/certs/app.crt --key paxos-keys/certs/app.key --command-timeout 1m"
+        return int(reader.type(f"paxos-rsm-keys {as_app} lock app/job printenv PAXOS_RSM_LOCK_REV"))
+
+    reader = Reader(computers)
+    servers, dist = [computers[name] for name in SERVERS], reader.fourth.path(f"{HOME}/dist")
+    first_step = deploy_an_older_service(reader, tmp_path)
+    before = servers_of_the_service()
+    set_up, install, users, monitoring, restore, upgrade, remove = (
+        each.text for each in blocks(CLUSTERS_PAGE, "## Add a named cluster")
+    )
+    shutil.move(*dist.iterdir(), reader.fourth.path(HOME))
+    build(ROOT, dist)
+    reader.type(f"{first_step}systemctl restart paxos-rsm-backup")
+    reader.fourth.write(f"{HOME}/caller.py", CALLER)
+    call = "PYTHONPATH=$(ls bank-*.whl) exec /opt/paxos-rsm/bin/python caller.py "
+    call += " ".join(f"{computers.addresses[name]}:2382" for name in SERVERS)
+    with subprocess.Popen([*reader.fourth.shell, "-ec", call], stdout=subprocess.PIPE, text=True) as caller:
+        try:
+            assert caller.stdout.readline() == "1\n"
+
+            # Three mistakes: no name, the ports of the service, and its release.
+            machines = "paxos-rsm setup db1=10.0.0.1 db2=10.0.0.2 db3=10.0.0.3"
+            for flags, wheel, words in (
+                ("--to unnamed", "dist/*.whl", "--cluster NAME"),
+                ("--to same-ports --cluster keys", "dist/*.whl", "has the port"),
+                ("--to old --cluster keys --client-port 2479", "paxos_rsm-*.whl", "needs a release"),
+            ):
+                reader.type(f"{machines} {flags}")
+                assert words in reader.type(f"sh {flags.split()[1]}/db1/install.sh db1 {wheel}", 1)
+
+            for step in (set_up, install, users, monitoring):
+                reader.type(step)
+            reader.wait_for("paxos-rsm-keys doctor", "Everything is well")
+            jobs = "promtool query instant http://127.0.0.1:9090 'count(sum by (job) (up) == 3)'"
+            reader.wait_for(jobs, "=> 2 @")
+            assert reader.type("ssh db1 stat -c %U /var/lib/paxos-rsm-keys/log") == "paxos-rsm-keys\n"
+            assert "denied" in reader.type("ssh db1 paxos-rsm-keys put app/a 1", 1), "a server is not root"
+
+            renumber(*dist.iterdir(), "99.0")
+            reader.type(upgrade)
+            versions = "for host in $SERVERS; do ssh $host {} --version; done"
+            assert reader.type(versions.format("paxos-rsm-keys")) == "paxos-rsm 99.0\n" * 3
+            assert reader.type(versions.format("paxos-rsm")) == f"paxos-rsm {BEFORE_NAMES[0]}\n" * 3
+
+            # The runbook replaces a member, with the names changed.
+            reader.wait_for("paxos-rsm-keys doctor", "Everything is well")
+            reader.type("ssh db2 'systemctl stop paxos-rsm-keys; rm -r /var/lib/paxos-rsm-keys'")
+            reader.type(re.sub("paxos(-rsm)?", r"\g<0>-keys", runbook("A machine or disk is lost")[0]))
+            reader.wait_for(VOTERS.replace("rsm", "rsm-keys"), "3\n")
+
+            reader.type("paxos-rsm-keys put app/a saved --command-timeout 1m")
+            reader.type(
+                "paxos-rsm-keys backup --to /var/lib/paxos-rsm-keys-backup; paxos-rsm-keys put app/a lost"
+            )
+            earlier = token()
+            reader.type(restore)
+            assert reader.type("paxos-rsm-keys get app/a") == "app/a\nsaved\n"
+            assert token() > earlier
+
+            reader.type(f"sed -i '/paxos-keys-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
+            for each in (reader.fourth, *servers):
+                assert each.type("find /etc /opt /usr/local/bin -maxdepth 3 -name 'paxos*-keys*'") == ""
+        finally:
+            reader.type("touch enough")
+        answers = caller.stdout.read().split()
+    assert caller.returncode == 0, "a call of the service has failed"
+    assert answers == [str(cents) for cents in range(2, len(answers) + 2)]
+    assert servers_of_the_service() == before
+    reader.wait_until_well()
+    tell(f"the service answered all {len(answers) + 1} calls beside the steps of {CLUSTERS_PAGE}")
+
+
+def deploy_an_older_service(reader, folder):
+    """Follows the guide of a service with the last release that has no named clusters. Returns the guide's step 1."""
+    version, commit = BEFORE_NAMES
+    unpack(BytesIO(subprocess.check_output(["git", "archive", commit], cwd=ROOT)), folder / "older")
+    file = folder / "older/paxos_rsm/_version.py"  # a clone may lack the tag
+    file.write_text(re.sub("(?m)^ARCHIVED = .*", f'ARCHIVED = "0 {commit} v{version}"', file.read_text()))
+    build(folder / "older", reader.fourth.path(f"{HOME}/dist"))
+    declared, make_wheel, *steps, _, _, _, _ = (each.text for each in blocks(SERVICE_PAGE))
+    release(project := folder / "bank")
+    (project / "pyproject.toml").write_text(declared)
+    subprocess.run(make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True)
+    shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
+    for host in SERVERS:
+        reader.computers[host].type("nft add rule inet page input tcp dport '{ 2382, 2479, 2480 }' accept")
+    for step in (*steps, "paxos-rsm cert --to paxos/callers --user ann"):
+        reader.type(step)
+    return steps[0]
 
 
 def build(project, folder):

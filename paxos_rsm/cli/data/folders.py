@@ -10,6 +10,7 @@ from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import one_line
 from paxos_rsm.errors import ClientError
 from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.os import system
 
 if TYPE_CHECKING:
     from paxos_rsm.client import AsyncClient
@@ -51,6 +52,6 @@ def folder_note(settings: GlobalOptions, key: bytes) -> str | None:
     request = {"key": folder, "range_end": prefix_end(folder), "count_only": True, "serializable": True}
     with suppress(ClientError):  # the user may lack the permission, or the cluster a store
         if key == folder or ask_any(settings, "KV/Range", **request).count:
-            command = f"paxos-rsm log {shlex.quote(one_line(folder))} --prefix"
+            command = f"{system.UNIT} log {shlex.quote(one_line(folder))} --prefix"
             return f"'{one_line(key)}' names a folder; for changes to the keys under it, run `{command}`"
     return None

@@ -15,6 +15,7 @@ from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import escaped, print_json, text_of
 from paxos_rsm.cli.value_types import WholeRange
 from paxos_rsm.errors import ClientError, Compacted
+from paxos_rsm.util.os.system import with_own_command
 from paxos_rsm.util.structs import record
 
 if TYPE_CHECKING:
@@ -137,7 +138,7 @@ def _only_deletion(
             + (compacted or "For those see --leased, and for wrong values --overwritten")
         )
     if compacted:
-        click.echo(f"Note: {compacted}", err=True)
+        click.echo(f"Note: {with_own_command(compacted)}", err=True)
     # If no key is missing, the newest deletion stands in.
     candidates = [each for each in deletions if each.missing] or deletions[-1:]
     if len(candidates) == 1:

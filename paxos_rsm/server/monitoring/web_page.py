@@ -4,9 +4,11 @@ They contain no data, so they need no user. In the browser they ask ``/overview`
 the rights of the person who has logged in there. ``CONTRIBUTING.md`` says how to work on them.
 """
 
+from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 
+from paxos_rsm.util.os import system
 from paxos_rsm.wire.http1.http_responses import Response
 
 FOLDER = Path(__file__).with_name("ui")
@@ -36,4 +38,5 @@ def page_files() -> dict[str, Response]:
         for file in FOLDER.iterdir()
         if file.suffix in CONTENT_TYPES
     }
-    return files | {"/": files.pop("/ui/index.html")}
+    page = (FOLDER / "index.html").read_bytes().replace(b"<code>paxos-rsm ", f"<code>{system.UNIT} ".encode())
+    return files | {"/": replace(files.pop("/ui/index.html"), body=page)}
