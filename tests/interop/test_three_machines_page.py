@@ -108,8 +108,9 @@ while not pathlib.Path("enough").exists():
         time.sleep(0.2)
 """
 """Calls each member in turn, with a new connection and without retries. Ends at the first failure."""
-FILES_OF_THE_SERVICE = """cd /; find etc/paxos-rsm etc/default/paxos-rsm etc/systemd/system/paxos-rsm.service opt/paxos-rsm \\
-    usr/local/bin/paxos-rsm var/lib/paxos-rsm/identity ! -path '*__pycache__*' ! -type d -printf '%p %i %C@\\n' | sort"""
+FILES_OF_THE_SERVICE = """cd /; find etc/paxos-rsm etc/default/paxos-rsm opt/paxos-rsm \\
+    etc/systemd/system/paxos-rsm.service usr/local/bin/paxos-rsm var/lib/paxos-rsm/identity \\
+    ! -path '*__pycache__*' ! -type d -printf '%p %i %C@\\n' | sort"""
 
 
 class Reader:
