@@ -13,6 +13,7 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import new_uuid
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.server.bootstrap.machine_code import code_of
 from paxos_rsm.servicer.calls import decode_call
 from tests.support.tallies import Tally
 from tests.support.till import ADD, GET, Till, add, call_of, notice_of, noticed, raising, restored
@@ -152,3 +153,32 @@ def test_members_agree_on_all_ids_and_none_comes_twice(seed):
                 frames.append(commands_frame(SESSION, seq := seq + 1, 1, [call_of(ADD)]))
     assert first.ids == second.ids
     assert len(set(first.ids)) == len(first.ids) > 30
+
+
+@pytest.mark.parametrize("hook", ["digest", "running_digest", "has_changed", "has_read_time", "part_of"])
+def test_a_services_own_hook_gets_the_logged_time(hook):
+    code = {hook: lambda self, *_: logged.time()}
+    own, mixed = type("Own", (Till,), code), type("Mixed", (type("Mixin", (), code), Till), {})
+    for cls in (own, mixed, type("Child", (own,), {})):
+        assert getattr(noticed(cls(), TIME_MS), hook)() == TIME_MS / 1000
+    assert is_real(logged.time())
+
+
+def test_a_hook_keeps_its_recorded_hash():
+    """Otherwise a member that was killed under an earlier release would refuse its code as changed."""
+    code = {"digest": lambda self: b""}
+    assert code_of(type("Own", (Till,), code))["digest"] == code_of(type("Plain", (), code))["digest"]
+
+
+@pytest.mark.parametrize("read", [logged.time, logged.now, logged.uuid4, int])
+@pytest.mark.parametrize("version", [1, 2])
+def test_load_is_warned_once_if_it_may_invent_a_value_for_an_old_dump(read, version, caplog):
+    class Filling(Till):
+        code_version = version
+
+        def load(self, state):
+            self.created = [read(), read()]
+
+    add(restored(Filling(lambda _: logged.time()), noticed(Till(), TIME_MS)))
+    is_warned = version == 2 and read is not int
+    assert ["self.created = " in each.stack for each in caplog.records] == [True] * is_warned

@@ -1,5 +1,6 @@
 """Follows the guide that ports a servicer, step by step."""
 
+import re
 from contextlib import closing
 
 import pytest
@@ -12,6 +13,7 @@ from tests.manual import ROOT, all_blocks, blocks
 pytestmark = pytest.mark.manual
 
 PAGE = "docs/build/port-a-servicer.md"
+RUFF = re.search("`(ruff check .*?)`", (ROOT / PAGE).read_text("utf-8"))[1]
 
 
 def follow(reader, **part):
@@ -31,18 +33,20 @@ def follow(reader, **part):
 
 @pytest.mark.timeout(300)
 def test_from_an_ordinary_servicer_to_a_cluster(tmp_path):
-    [failure] = [
+    banned, failure = [
         each.text for each in all_blocks((ROOT / PAGE).read_text("utf-8")) if each.language == "text"
     ]
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(PAGE, end="## 1.")
         follow(reader, begin="## 1.", end="## 3.")
+        assert reader.run(RUFF)[1].splitlines()[:-1] == banned.splitlines()
         code, printed = reader.run("python -m pytest test_booking.py")
         assert code == 1
         for line in failure.splitlines():
             assert line.removesuffix("...").strip() in printed
 
         follow(reader, begin="## 3.", end="## Run it")
+        assert reader.run(RUFF)[0] == 0
         reader.read(PAGE, begin="## Run it")
         simulation = (
             "from paxos_rsm.testing import simulate; from booking import Seats; simulate(Seats, seeds=2)"

@@ -147,3 +147,27 @@ class Sweeping(Till):
 def test_a_thread_of_the_constructor_is_named():
     with pytest.warns(DeterminismWarning, match=line_of(Sweeping.__init__) + ".*thread"):
         simulate(Sweeping, **SHORT)
+
+
+class Stamped(Till):
+    def __init__(self):
+        self.cents = logged.uuid4().int
+
+
+def test_a_failure_names_the_line_of_the_constructor():
+    with pytest.raises(SimulationFailed, match=line_of(Stamped.__init__) + "__init__"):
+        simulate(Stamped, **SHORT)
+
+
+def test_long_responses_show_their_difference():
+    class Tagging(Till):
+        def Add(self, request, context):
+            return Entry(note="x" * 999, reply_bytes=id(self) % 2**31)
+
+    with pytest.raises(SimulationFailed, match=r"answered ….*reply_bytes"):
+        simulate(Tagging, **SHORT)
+
+
+def test_an_unserved_stream_is_named():
+    with pytest.warns(UserWarning, match="will not serve till.Till/Follow"):
+        simulate(type("Following", (Till,), {"Follow": lambda *_: ()}), **SHORT)

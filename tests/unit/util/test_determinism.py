@@ -25,6 +25,7 @@ from time import time as renamed
 import grpc
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
+from prometheus_client import Histogram
 
 from paxos_rsm.util import determinism
 from paxos_rsm.util.determinism import (
@@ -32,11 +33,12 @@ from paxos_rsm.util.determinism import (
     NETWORK,
     RANDOM,
     THREAD,
+    WAIT,
     CommandWatcher,
     DeterminismWarning,
     warn,
 )
-from paxos_rsm.util.running import FINDINGS_VARIABLE
+from paxos_rsm.util.running import FINDINGS_VARIABLE, run_as
 
 
 @dataclass
@@ -74,6 +76,8 @@ def check_blamed(command, cause, *arguments):
         (lambda: uuid.uuid4(), RANDOM),
         (lambda: secrets.token_hex(), RANDOM),
         (lambda: os.urandom(1), RANDOM),
+        (lambda: time.sleep(0), WAIT),
+        (lambda: threading.Event().wait(0.001), WAIT),
         (lambda: threading.Timer(0, int).start(), THREAD),
         (lambda: subprocess.run([sys.executable, "-S", "-c", ""], check=True), NETWORK),
     ],
@@ -148,12 +152,38 @@ def test_the_innermost_line_of_the_user_is_named_once():
     assert f"{__file__}:{helper.__code__.co_firstlineno + 1}: " in finding
 
 
-def test_an_installed_service_is_named_instead_of_its_library():
-    def installed(package, source, **names):
-        names["__name__"] = f"{package}.code"
-        exec(compile(source, f"/lib/site-packages/{package}/code.py", "exec"), names)
-        return names["run"]
+def installed(package, source, **names):
+    names["__name__"] = f"{package}.code"
+    exec(compile(source, f"/lib/site-packages/{package}/code.py", "exec"), names)
+    return names["run"]
 
+
+timed = Histogram("seconds", "", registry=None).time()
+
+
+def test_a_decorator_for_metrics_excuses_only_itself():
+    assert findings_of(timed(lambda: None)) == []
+    [finding] = findings_of(lambda: timed(helper)())
+    assert f"{__file__}:{helper.__code__.co_firstlineno + 1}: " in finding
+    [finding] = findings_of(timed(installed("shop", "def run(): time()", time=time.time)))
+    assert "/shop/code.py:1: " in finding
+
+
+def test_a_log_formatter_is_not_named():
+    logger = logging.Logger("formatted")
+    logger.addHandler(handler := logging.StreamHandler(io.StringIO()))
+    handler.format = lambda record: str(time.time())
+    assert findings_of(timed(lambda: logger.warning("now"))) == []
+
+
+def test_an_installed_service_is_named_instead_of_any_decorator():
+    method = installed("shop", "def run(): time()", time=time.time)
+    service = type("Shop", (), {"__module__": "shop.code"})()
+    [finding] = findings_of(run_as, (service, None), installed("retry", "def run(): method()", method=method))
+    assert "/shop/code.py:1: " in finding
+
+
+def test_an_installed_service_is_named_instead_of_its_library():
     library = installed("library", "def run(): time()", time=time.time)
     [finding] = findings_of(installed("shop", "def stamp(): library()\ndef run(): stamp()", library=library))
     assert "/shop/code.py:1: " in finding

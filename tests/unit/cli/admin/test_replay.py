@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import time
 from contextlib import closing
 from dataclasses import replace
 from errno import EPIPE
@@ -19,6 +20,7 @@ from paxos_rsm.core.wal.headers import RECORDS_START, segment_name
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
+from paxos_rsm.util import determinism
 from tests.unit.cli.data_directories import damage, opened
 from tests.unit.cli.helpers import run
 from tests.unit.core.datadir.helpers import accepted, backup_bytes, restored, snapshot_meta
@@ -281,3 +283,18 @@ def test_a_damaged_directory_gets_a_clear_error():
         assert words in message
         assert message.endswith("use another member's\n")
         assert "member replace" not in message
+
+
+class TimedText(Text):
+    def apply(self, command, at):
+        for _ in range(100):
+            len(command)
+        return b"%d" % (time.time() if at.slot > 3 else 0)
+
+
+def test_a_suspect_line_is_named_once_however_late_it_runs(monkeypatch):
+    monkeypatch.setattr(determinism, "EVENTS_MAX", 300)
+    write(cls=TimedText)
+    line = TimedText.apply.__code__.co_firstlineno + 3
+    said = replay(machine=f"{__name__}:TimedText").stderr
+    assert said.count(f"test_replay.py:{line}: replicated code reads the clock") == 1
