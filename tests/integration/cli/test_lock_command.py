@@ -223,7 +223,9 @@ def test_a_revoked_lock_ends_all_processes(machine):
 @pytest.mark.parametrize(("victim", "code"), [("$$", 137), ("$PPID", 1)], ids=["script", "guardian"])
 def test_a_killed_script_or_guardian_leaves_no_worker(machine, victim, code, terminal):
     wrapper = machine.lock(f"echo {victim} >>pids; {WORKER}; true", terminal=terminal)
-    os.kill(machine.pids(2)[0], signal.SIGKILL)
+    pid = machine.pids(2)[0]
+    eventually(lambda: state(pid) == "S", "a waiting process")  # by then a guardian has reported its command
+    os.kill(pid, signal.SIGKILL)
     assert machine.running_for_next_holder() == []
     assert wrapper.wait(TIMEOUT_S) == code
 
