@@ -8,6 +8,8 @@ from paxos_rsm.wire.server_call import RpcMethod
 
 SUCCEEDED = calls.success(b"")[:-1]
 """The tag with which the result of a successful unary call begins."""
+SENT_AGAIN = (calls.NOT_A_QUERY, calls.NOT_IN_SESSIONS.encode())
+"""The endings of the results that only tell a client how to call a method."""
 
 
 class MethodCounts:
@@ -38,7 +40,7 @@ class MethodCounts:
     def add_query(self, request: bytes, result: bytes, seconds: float) -> None:
         """Counts an answered query, unless a ServiceChannel sends the same call again after this result."""
         method = self.method_of(request)
-        if method is not None and result != calls.NO_ANSWER and not result.endswith(calls.NOT_A_QUERY):
+        if method is not None and result != calls.NO_ANSWER and not result.endswith(SENT_AGAIN):
             self.add(
                 method,
                 result,

@@ -143,14 +143,54 @@ def test_attempts_share_a_key_and_a_request_and_later_calls_avoid_the_failed_mem
     assert members.attempts[0].metadata[0] != first.metadata[0]
 
 
-def test_a_callers_key_is_kept_unless_it_is_empty(members):
-    members.add(OK, metadata=grpc.aio.Metadata((calls.IDEMPOTENCY_KEY, "own")))
-    assert members.attempts[0].metadata == ((calls.IDEMPOTENCY_KEY, "own"),)
-    members.add(OK, metadata=[(b"idempotency-key", b"own")])
-    assert members.attempts[0].metadata == ((calls.IDEMPOTENCY_KEY, b"own"),)
-    for blank in ("", " "):
-        members.add(OK, metadata=[(calls.IDEMPOTENCY_KEY, blank)])
-        assert members.attempts[0].metadata[0][1].strip()
+def test_an_attempt_has_one_key_which_is_the_callers_unless_that_is_empty(members):
+    def key_for(metadata):
+        members.add(OK, metadata=metadata)
+        [key] = [value for name, value in members.attempts[0].metadata if name == calls.IDEMPOTENCY_KEY]
+        return key
+
+    assert key_for(grpc.aio.Metadata((calls.IDEMPOTENCY_KEY, "own"))) == "own"
+    assert key_for([(b"idempotency-key", b"own"), ("other-bin", memoryview(b"x"))]) == b"own"
+    assert key_for((calls.IDEMPOTENCY_KEY, each) for each in ("", "own", "later")) == "own"
+    for blank in ("", " ", b"", None):
+        assert key_for([(calls.IDEMPOTENCY_KEY, blank)]).strip()
+
+
+def test_a_method_that_refuses_a_short_attempt_gets_the_full_time_from_then_on(members):
+    too_short = rpc_error(StatusCode.FAILED_PRECONDITION, "not executed: slow", calls.SHORT_ATTEMPT)
+    assert members.add(too_short, OK, timeout=30) == 1
+    short, full = members.attempts
+    assert (short.timeout, full.timeout, short.member) == (2, 30, full.member)
+    assert set(short.metadata) - set(full.metadata) == {calls.SHORT_ATTEMPT}
+    assert members.add(LOST, OK) == 1
+    assert [each.timeout for each in members.attempts] == [None, None]
+    assert members.add(too_short) is too_short  # a method has passed on the trailers of another service
+
+
+def test_only_an_attempt_that_would_be_repeated_is_marked_as_short(members):
+    members.add(SILENT, timeout=10)
+    assert [calls.SHORT_ATTEMPT in each.metadata for each in members.attempts] == [True, True, False]
+
+
+def test_a_stream_that_may_have_written_is_not_denied(members):
+    busy = rpc_error(StatusCode.RESOURCE_EXHAUSTED, "not executed: too many calls")
+    assert members.follow([NO_LEADER], [busy]) == [busy]
+    [error] = members.follow([LOST], [busy])
+    assert error.code() == grpc.StatusCode.UNAVAILABLE
+    assert "not executed" not in error.details()
+
+
+@pytest.mark.parametrize("kind", ["stream_unary", "stream_stream"])
+def test_streams_of_requests_go_to_the_members_in_turn(kind):
+    def channel(member):
+        def function(requests):
+            return member
+
+        function.future = function
+        return SimpleNamespace(unary_unary=None, **{kind: lambda path: function})
+
+    upload = getattr(FailoverChannel(map(channel, range(3))), kind)("/files.Files/Upload")
+    assert {upload([]), upload.future([]), upload([])} == {0, 1, 2}
 
 
 @pytest.mark.parametrize(
