@@ -1,4 +1,4 @@
-"""Compares JSON calls to examples/bank on three members with the same methods in an unreplicated FastAPI application.
+"""Compares JSON calls to examples/bank with an unreplicated FastAPI application, and etcd's JSON API with etcd.
 
     python -m benchmarks.service_http --rounds 7 --seconds 1
 
@@ -7,16 +7,20 @@ HTTP/2, all share one. Each load of commands is checked against the balance of i
 
 The application runs in one uvicorn worker, because its state is in memory. It writes no access log, and serves only
 HTTP/1.1. uvicorn is faster with the packages httptools and uvloop, so the first line says which of them it has found.
+
+If etcd is installed, three members of the store then get the same puts and ranges as three members of etcd, at their
+leaders. ``ETCD=path`` chooses the program. Puts are checked against the revision. CPU time is that of all members.
 """
 
 import argparse
+import base64
 import json
 import multiprocessing
 import socket
 import subprocess
 import tempfile
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from http.client import HTTPConnection
@@ -28,16 +32,24 @@ import uvicorn
 from fastapi import FastAPI
 from pydantic import BaseModel
 
-from benchmarks.peers.unary import WARM_UP_S, lasting, latencies_ms, parse, settled
+from benchmarks.peers.stores import Store, all_stores
+from benchmarks.peers.unary import KEY, VALUE, WARM_UP_S, lasting, latencies_ms, parse, revision, settled
 from benchmarks.run import cpu_s
 from benchmarks.service import IN_FLIGHT, ROOT, cluster_of
 from benchmarks.service_streams import print_table
 from paxos_rsm.lab.chaos.gaps import percentile
 from paxos_rsm.testing import LocalCluster, PortHolder
+from tests.etcd.real_etcd import etcd_path, etcd_version
 
 DEPOSIT, GET_ACCOUNT = "/bank.Bank/Deposit", "/bank.Bank/GetAccount"
 CALLS = {"commands": (DEPOSIT, '{"name":"ann","cents":1}'), "queries": (GET_ACCOUNT, '{"name":"ann"}')}
+RANGE = {"key": base64.b64encode(KEY).decode()}
+STORE_CALLS = {
+    "puts": ("/v3/kv/put", json.dumps(RANGE | {"value": base64.b64encode(VALUE).decode()})),
+    "ranges": ("/v3/kv/range", json.dumps(RANGE)),
+}
 HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
+LOADS = {f"{IN_FLIGHT} in flight": IN_FLIGHT, "sequential": 1}
 
 
 class DepositRequest(BaseModel):
@@ -98,7 +110,8 @@ def balance(address: str) -> int:
 def measure(
     address: str, pids: Sequence[int | None], http: str, kind: str, in_flight: int, seconds: float
 ) -> dict[str, float]:
-    path, request = CALLS[kind]
+    path, request = (CALLS | STORE_CALLS)[kind]
+    count: Callable[[str], int] = balance if kind in CALLS else revision
     connections = ["--h1", f"-c{in_flight}"] if http == HTTP1 else [f"-m{in_flight}"]
     with tempfile.TemporaryDirectory(prefix="h2load-") as folder:
         body, log = Path(folder, "body"), Path(folder, "log")
@@ -110,18 +123,20 @@ def measure(
             "-H",
             "content-type: application/json",
         ]
-        cents, before_s = settled(balance, address), cpu_s(*pids)
+        before, before_s = settled(count, address), cpu_s(*pids)
         output = subprocess.check_output(
             ["h2load", *options, "-d", body, f"http://{address}{path}"], text=True
         )
-        used_s, deposited = cpu_s(*pids) - before_s, balance(address) - cents
+        used_s, executed = cpu_s(*pids) - before_s, count(address) - before
         load, latencies = parse(output), latencies_ms(log.read_text(encoding="ascii"))
-    if kind == "commands" and not load.succeeded <= deposited <= load.started:
-        raise RuntimeError(f"{load.succeeded:,} deposits succeeded, but the bank has executed {deposited:,}")
+    if not load.succeeded:
+        raise RuntimeError(f"none of the {kind} at {address} has succeeded")
+    if kind in ("commands", "puts") and not load.succeeded <= executed <= load.started:
+        raise RuntimeError(f"{load.succeeded:,} {kind} succeeded, but {address} has executed {executed:,}")
     return {
         "calls/s": load.calls_per_s,
         **{f"p{percent}, ms": percentile(latencies or [0.0], percent) for percent in (50, 99)},
-        "CPU µs/call": used_s / max(load.succeeded, 1) * 1e6,
+        "CPU µs/call": used_s / load.succeeded * 1e6,
     }
 
 
@@ -143,11 +158,28 @@ def compare(cluster: LocalCluster, ports: Sequence[int], rounds: int, seconds: f
         }
         for load in servers.values():
             load("commands", IN_FLIGHT, WARM_UP_S)
-        for title, in_flight in {f"{IN_FLIGHT} in flight": IN_FLIGHT, "sequential": 1}.items():
+        for title, in_flight in LOADS.items():
             for kind in CALLS:
                 loads = {
                     f"{kind}, {title}, {name}": partial(load, kind, in_flight, seconds)
                     for name, load in servers.items()
+                }
+                print_table(rounds, loads)
+
+
+def compare_with_etcd(rounds: int, seconds: float) -> None:
+    def at_leader(store: Store, kind: str, in_flight: int, seconds: float) -> dict[str, float]:
+        return measure(store.leader(), list(store.pids.values()), HTTP1, kind, in_flight, seconds)
+
+    print("\netcd {}.{}.{}".format(*etcd_version()) if etcd_path() else "\netcd is not installed")
+    with all_stores() as stores:
+        for store in stores:
+            at_leader(store, "puts", IN_FLIGHT, WARM_UP_S)
+        for title, in_flight in LOADS.items():
+            for kind in STORE_CALLS:
+                loads = {
+                    f"{kind}, {title}, {each.name}": partial(at_leader, each, kind, in_flight, seconds)
+                    for each in stores
                 }
                 print_table(rounds, loads)
 
@@ -165,6 +197,7 @@ def main() -> None:
         closing(cluster_of(ROOT, Path(folder, "bank"))) as cluster,
     ):
         compare(cluster, holder.take(len(cluster)), options.rounds, options.seconds)
+    compare_with_etcd(options.rounds, options.seconds)
 
 
 if __name__ == "__main__":

@@ -27,9 +27,7 @@ TINY_RUNS = {
     "run": TinyRun("--runs 1 --seconds 0.1", r"serializable, 512 in flight: \d"),
     "service": TinyRun("--rounds 1 --seconds 0.1", r"with keys \| \d", "h2load"),
     "service_doors": TinyRun("--rounds 1 --seconds 0.1", r"queries, blocking front \| \d"),
-    "service_http": TinyRun(
-        "--rounds 1 --seconds 0.1", r"queries, sequential, FastAPI, HTTP/1.1 \| \d", "h2load"
-    ),
+    "service_http": TinyRun("--rounds 1 --seconds 0.1", r"ranges, sequential, \S+ \| \d", "h2load"),
     "service_load": TinyRun("--scale 0.002 --seconds 0.2", r"heartbeat gap, ms \| elections \|\n.*\n.*\d"),
     "service_streams": TinyRun(
         "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
