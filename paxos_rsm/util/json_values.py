@@ -4,6 +4,7 @@ Connect calls, etcd's JSON API and ``paxos-rsm call`` all parse JSON with :func:
 through :func:`exact_scalar`. Integers are exact. Floats and Durations get the nearest value that they can hold.
 """
 
+import json
 import math
 import re
 import struct
@@ -15,6 +16,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 
 INTEGERS = {Field.CPPTYPE_INT32, Field.CPPTYPE_INT64, Field.CPPTYPE_UINT32, Field.CPPTYPE_UINT64}
+ENUM = Field.CPPTYPE_ENUM
 FLOAT = struct.Struct("<f")
 NUMBER_MAX = 2**64
 """No integer or Duration is larger. Writing out a much larger number would take long."""
@@ -61,23 +63,19 @@ def exact_scalar(value: Any, field: Any) -> Any:
         return value
     if kind in INTEGERS and (type(value) is int or (type(value) is str and value.isdecimal())):
         return value
-    if kind == Field.CPPTYPE_BOOL or not isinstance(value, str | int | float):
-        return value
-    if kind == Field.CPPTYPE_ENUM and type(value) is str:
+    if kind == Field.CPPTYPE_BOOL or not isinstance(
+        value, int | float if kind == ENUM else str | int | float
+    ):
         return value
     if type(value) is not bool:
         with suppress(ArithmeticError, ValueError):
-            return (
-                _integer(value, kind)
-                if kind in INTEGERS or kind == Field.CPPTYPE_ENUM
-                else _float(value, kind)
-            )
-    shown = str(value).lower() if type(value) is bool else repr(value)
+            return _integer(value, kind) if kind in INTEGERS or kind == ENUM else _float(value, kind)
+    shown = repr(value) if isinstance(value, float) else json.dumps(value)
     raise ValueError(f"{shown:.40} does not fit the field {field.name}")
 
 
 def _integer(value: str | float, kind: int) -> int:
-    limit, number = 2**31 if kind == Field.CPPTYPE_ENUM else NUMBER_MAX, Decimal(str(value))
+    limit, number = 2**31 if kind == ENUM else NUMBER_MAX, Decimal(str(value))
     if not -limit <= number < limit or (whole := int(number)) != number:
         raise ValueError
     if isinstance(value, float) and value != whole:  # the sender's float has probably lost digits, too
