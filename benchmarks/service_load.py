@@ -38,8 +38,10 @@ from paxos_rsm.lab.local.cluster import SERVER_ARGUMENTS, LocalCluster, LocalSer
 
 ORDERS, STATE_BYTES, LISTS, WATCHES, SLOW_READERS = 50_000, 100_000_000, 200, 3_000, 250
 """The sizes at scale 1."""
-ROW_BYTES, ITEM_BYTES = 100, 20_000
-"""Bytes of a row in a dump, and of a large request or response."""
+ROW_BYTES, ORDER_BYTES, ITEM_BYTES = 100, 540, 20_000
+"""Bytes of a row in a dump, of the text of an order, and of a large request or response."""
+LARGE_REPLACEMENTS = 3
+"""Rounds in which a large state gets new orders. Each round makes a member collect at least once."""
 SEARCHED_ROWS = 50_000
 """Rows that a long list examines. It returns one in a hundred, so that the client needs little CPU time."""
 REPLACEMENTS, SNAPSHOTS, SLOW_READS = 12, 2, 12
@@ -162,6 +164,11 @@ class ShopRun:
         """Returns the highest round of a ballot. Each election raises it, even if the same member wins."""
         return max(each.status(timeout_s=TIMEOUT_S).ballot.round for each in self.cluster)
 
+    def changes_since(self, rounds: int) -> Figures:
+        """Splits the later rounds of ballots into planned hand-overs and elections, which are all others."""
+        hand_overs = sum(self.logged("handed the leadership over"))
+        return {"elections": self.elections() - rounds - hand_overs, "hand-overs": hand_overs}
+
     def peak_mb(self) -> float:
         return max(Subject(str(each.endpoint), each.pid or 0).peak_mb() for each in self.cluster)
 
@@ -283,9 +290,10 @@ async def replace_orders(run: ShopRun) -> Figures:
 async def write_during_snapshots(run: ShopRun) -> Figures:
     rows, commands = run.scaled(STATE_BYTES // ROW_BYTES), Latencies()
     async with run.writer() as shop:
+        elections = run.elections()
         for count in [*range(0, rows, 10_000), rows]:
             await shop.Fill(item(count=count))
-        elections, counts = run.elections(), [each + SNAPSHOTS for each in run.logged("took a snapshot")]
+        counts = [each + SNAPSHOTS for each in run.logged("took a snapshot")]
         async with asyncio.TaskGroup() as group:
             snapshots = group.create_task(asyncio.to_thread(run.wait_for_snapshots, counts))
             due = time.monotonic()
@@ -295,7 +303,19 @@ async def write_during_snapshots(run: ShopRun) -> Figures:
                 await asyncio.sleep(due - time.monotonic())
     if any(run.logged("dump_in_child has failed")):
         raise RuntimeError("a child has failed to dump")
-    figures = {"elections": run.elections() - elections, "peak memory, MB": run.peak_mb()}
+    return run.changes_since(elections) | {"peak memory, MB": run.peak_mb()} | commands.figures("command")
+
+
+async def replace_large_orders(run: ShopRun) -> Figures:
+    orders, commands = run.scaled(STATE_BYTES // ORDER_BYTES), Latencies()
+    batch = min(orders, 1000)
+    async with run.writer() as shop:
+        elections = run.elections()
+        for _ in range((1 + LARGE_REPLACEMENTS) * math.ceil(orders / batch)):
+            await commands.time(shop.Place(item(name=str(orders), count=batch)))
+            await asyncio.sleep(PAUSE_S)
+    collections = {"long collections": sum(run.logged("a garbage collection has blocked"))}
+    figures = run.changes_since(elections) | collections | {"peak memory, MB": run.peak_mb()}
     return figures | commands.figures("command")
 
 
@@ -416,6 +436,12 @@ LOADS = {
     "cycles": ShopLoad("A constant {orders:,} orders whose lines point to their order", replace_orders),
     "large-state": ShopLoad(
         "{megabytes:g} MB of state, two snapshots per member", write_during_snapshots, 3, "shop:LargeShop"
+    ),
+    "large-cycles": ShopLoad(
+        "{megabytes:g} MB of orders with cycles, replaced three times",
+        replace_large_orders,
+        3,
+        "shop:LargeShop",
     ),
     "long-lists": ShopLoad("A watch beside {lists:,} long lists", watch_beside_lists),
     "short-list": ShopLoad("A list of ten items beside {watches:,} watches", list_beside_watches),
