@@ -45,6 +45,9 @@ def children(monkeypatch):
     pids, real_fork, before = [], os.fork, pipes_and_memory_files()
     monkeypatch.setattr(os, "fork", fork)
     yield pids
+    for thread in threading.enumerate():
+        if thread.name == "dump-reaper":
+            thread.join()
     assert not [pid for pid in pids if os.path.exists(f"/proc/{pid}")]
     assert pipes_and_memory_files() <= before
     assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
@@ -134,6 +137,22 @@ def test_closing_ends_a_child_and_is_no_failure(children):
     dumps = child_dump.ChildDumps()
     dumps.start(hang).close()
     assert list(dumps.start(lambda: b"state")) == [b"state"]
+
+
+@pytest.mark.parametrize("dump", [hang, lambda: 1 // 0])
+def test_the_member_does_not_wait_for_the_end_of_a_cancelled_or_failed_child(children, monkeypatch, dump):
+    def waitpid(pid, options, real=os.waitpid):
+        waiting.append(threading.current_thread())
+        return real(pid, options)
+
+    waiting = []
+    monkeypatch.setattr(os, "waitpid", waitpid)
+    slices = child_dump.ChildDumps().start(dump)
+    if dump is not hang:
+        with pytest.raises(SnapshotAbandoned):
+            next(slices)
+    slices.close()
+    assert threading.current_thread() not in waiting
 
 
 def test_no_child_starts_if_its_exit_code_would_be_lost(children, caplog, monkeypatch):
