@@ -18,6 +18,9 @@ STREAMS_MAX = 1_024
 STREAMS_PER_CONNECTION_MAX = 8
 """A peer needs one; while it reconnects, two."""
 
+QUIET_HANDSHAKES = 5
+"""Handshakes in a row that a peer may break off without a warning, as when it restarts. A wrong setting fails all."""
+
 KEEPALIVE_ROUND_TRIPS = 4
 """Round trips for the answer to a PING: one, plus three for a packet that is lost twice."""
 
