@@ -7,6 +7,8 @@
 import asyncio
 from unittest.mock import Mock
 
+import pytest
+
 from paxos_rsm.locking import lease_ids
 from tests.unit.cli.helpers import interrupted, refused, run, shown, stored
 
@@ -51,6 +53,23 @@ def test_a_decimal_id_gets_a_hint(server):
     """2**52 looks like an ID copied from JSON, so the error shows its hexadecimal spelling."""
     assert "-w json, write 0010000000000000" in run("lease", "revoke", str(2**52)).stderr
     assert "Warning" not in run("lease", "revoke", "0012345678901234").stderr
+
+
+@pytest.mark.parametrize("number", [2**52, 98_765_432_101_234, 98_765_432_101])
+def test_every_command_warns_of_a_decimal_id(server, number):
+    text = f" {number}\r"
+    for line, stdin in (
+        *((["lease", name, text], "") for name in ("revoke", "timetolive", "keep-alive")),
+        (["put", "k", "v", "--lease", text], ""),
+        (["txn"], f'lease("k") = " {number}"\n\n\n\n'),
+        (["txn"], f"\nput k v --lease {number}\n\n\n"),
+        (["lease", "grant", "5", "--id", text], ""),
+    ):
+        assert run(*line, stdin=stdin).stderr.count(f"write {number:016x}") == 1, (line, stdin)
+
+
+def test_a_decimal_id_that_is_too_long_for_hexadecimal_is_translated_in_a_comparison(server):
+    assert f"write {2**62:x}" in refused("txn", stdin=f'lease("k") = "{2**62}"\n\n\n\n', code=3)
 
 
 def test_revoke_takes_the_keys_with_it(server):
