@@ -6,6 +6,7 @@
 
 import asyncio
 import json
+import shlex
 
 import pytest
 
@@ -99,3 +100,83 @@ def test_bad_lines(subtests):
 def test_invalid_usage(start):
     for line in ([], ["-i", "a"], ["a", "b", "--prefix"], ["--", "a"]):
         refused("watch", *line)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "a reload.sh",
+        "/a ./reload.sh",
+        "a sh reload.sh",
+        "a sh -c true",
+        "a 'sh reload.sh'",
+        "--prefix a ./reload.sh",
+        "a --rev 1 reload.sh now",
+    ],
+)
+def test_a_command_without_the_dashes_gets_a_warning_before_any_error(server, tmp_path, monkeypatch, line):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "reload.sh").touch()
+    said = interrupted("watch", *shlex.split(line)).stderr
+    assert "watch KEY -- COMMAND" in said.splitlines()[0]
+    assert said.count("Warning") == 1
+
+
+def test_a_range_gets_no_warning(server, tmp_path):
+    for line in (["a", "no-such-program"], ["/", str(tmp_path)], ["sh"], ["s", "sh", "--", "true"]):
+        assert "Warning" not in interrupted("watch", *line).stderr, line
+
+
+def test_an_interactive_line_without_the_dashes_gets_the_warning(capsys):
+    assert parse_line("watch a sh") == WatchArguments(b"a", b"sh")
+    assert "-- COMMAND" in capsys.readouterr().err
+
+
+WAITING = pytest.mark.parametrize("line", [["watch", "a"], ["elect", "e", "--listen"]])
+
+
+@pytest.mark.slow
+@WAITING
+def test_an_outage_is_reported_once_and_so_is_its_end(server, line):
+    async def lose_the_leader_twice():
+        for _ in range(2):
+            await server.set_leader(False)
+            await asyncio.sleep(15)
+            await server.set_leader(True)
+            await asyncio.sleep(5)
+
+    said = interrupted(*line, meanwhile=lose_the_leader_twice).stderr.splitlines()
+    assert [each.partition(":")[0] for each in said[:4]] == ["Warning", "Note"] * 2
+    assert "no leader" in said[0]
+
+
+@WAITING
+def test_a_crash_of_the_only_server_is_reported(server, line):
+    async def crash():
+        await server.crash()
+        await asyncio.sleep(6)
+
+    assert interrupted(*line, meanwhile=crash).stderr.count("no server with a leader can be reached") == 1
+
+
+@pytest.mark.slow
+@WAITING
+def test_a_failover_is_not_reported(start, line):
+    async def fail_over():
+        await stages[0].set_leader(False)
+        for each in stages:
+            each.node.start_election = lambda: None
+        await stages[0].crash()
+        await asyncio.sleep(2)  # the client tries each endpoint several times
+        await stages[1].set_leader(True)
+        await asyncio.sleep(8)
+        await stages[1].call("KV/Put key: 'a' value: 'after'")
+        await stages[1].call("Lease/LeaseGrant ID: 1 TTL: 100")
+        await stages[1].call("KV/Put key: 'e/1' value: 'after' lease: 1")
+
+    stages = start(3)
+    endpoints = ",".join(each.endpoint for each in stages)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("random.sample", lambda items, _count: list(items))  # the watch begins at n1
+        result = interrupted(*line, "--endpoints", endpoints, meanwhile=fail_over)
+    assert ("after" in result.stdout, "Warning" in result.stderr) == (True, False)
