@@ -50,7 +50,7 @@ class Remembering(Alarm):
     [
         (lambda: 0, "on_deadline"),
         (lambda: 1 / 0, "next_deadline_ms"),
-        (str, "on_deadline or next_deadline_ms"),
+        (str, "next_deadline_ms"),
     ],
 )
 def test_a_failed_timeout_names_the_users_method(due_ms, method):
