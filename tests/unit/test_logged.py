@@ -10,13 +10,13 @@ import pytest
 from paxos_rsm import logged
 from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.grpcio import new_uuid
+from paxos_rsm.grpcio import new_uuid, no_side_effects
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.machine_code import code_of
 from paxos_rsm.servicer.calls import decode_call
 from tests.support.tallies import Tally
-from tests.support.till import ADD, GET, Till, add, call_of, notice_of, noticed, raising, restored
+from tests.support.till import ADD, GET, Entry, Till, add, call_of, notice_of, noticed, raising, restored
 
 TIME_MS = 1_700_000_000_123
 SESSION = 1 << 16 | 1
@@ -167,7 +167,44 @@ def test_a_services_own_hook_gets_the_logged_time(hook):
 def test_a_hook_keeps_its_recorded_hash():
     """Otherwise a member that was killed under an earlier release would refuse its code as changed."""
     code = {"digest": lambda self: b""}
-    assert code_of(type("Own", (Till,), code))["digest"] == code_of(type("Plain", (), code))["digest"]
+    plain = type("Plain", (), code)
+    for cls in (type("Own", (Till,), code), type("Mixed", (plain, Till), {})):
+        assert code_of(cls)["digest"] == code_of(plain)["digest"]
+
+
+def test_a_hook_of_a_later_base_still_overrides_that_of_a_mixin():
+    mixin = type("Mixin", (), {"digest": lambda self: b"old"})
+    better = type("Better", (mixin,), {"digest": lambda self: b"new"})
+    cls = type("Both", (type("Mixed", (mixin, Till), {}), better), {})
+    assert (cls().digest(), code_of(cls)["digest"]) == (b"new", code_of(better)["digest"])
+
+
+def test_a_hook_that_a_command_calls_keeps_its_ids():
+    class Naming(Till):
+        def part_of(self, name):
+            return logged.uuid4()
+
+    seen = []
+    for _ in range(2):
+        till = noticed(Naming(), TIME_MS)
+        till.then = lambda _, till=till: seen.append(till.part_of("a"))
+        add(till)
+    assert seen[0] == seen[1]
+
+
+def test_a_stream_that_is_cut_off_ends_with_the_logged_time():
+    class Endless(Till):
+        @no_side_effects
+        def Follow(self, request, context):
+            try:
+                while True:
+                    yield Entry(note="x" * 100_000)
+            finally:
+                seen.append(logged.time())
+
+    seen = []
+    noticed(Endless(), TIME_MS).query(call_of("/till.Till/Follow"))
+    assert seen == [TIME_MS / 1000]
 
 
 @pytest.mark.parametrize("read", [logged.time, logged.now, logged.uuid4, int])
