@@ -1,0 +1,101 @@
+"""What ``@not_replicated`` and ``@private`` mean for a class, and what ``self`` offers in a marked method."""
+
+from functools import singledispatchmethod, wraps
+
+import grpc
+import pytest
+
+from paxos_rsm.grpcio import ServiceMachine, not_replicated, private
+from paxos_rsm.servicer.schema import schema_of
+from paxos_rsm.servicer.terms import decode_terms
+from paxos_rsm.testing import ServiceTester
+from tests.support.desk import Desk, DeskStub, Slip
+from tests.support.till import logged_terms, noticed
+
+
+def wrapped(method):
+    @wraps(method)
+    def wrapper(self, request, context):
+        return method(self, request, context)
+
+    return wrapper
+
+
+def echo():
+    return lambda self, request, context: request
+
+
+def subclass(**attributes):
+    return type("Changed", (Desk,), attributes)
+
+
+def test_the_terms_lack_marked_methods():
+    terms = decode_terms(logged_terms(noticed(Desk())))
+    assert {each.name for each in terms.methods.values()} == {"Put", "Await", "Drop", "Count"}
+
+
+@pytest.mark.parametrize(("mark", "paths"), [(private, "private_paths"), (not_replicated, "unreplicated")])
+def test_a_mark_counts_below_or_above_a_decorator_and_for_overrides(mark, paths):
+    for method in mark(wrapped(echo())), wrapped(mark(echo())):
+        marked = subclass(Drop=method)
+        for cls in marked, type("Child", (marked,), {"Drop": echo()}):
+            assert "/desk.Desk/Drop" in getattr(schema_of(cls), paths)
+    assert "/desk.Desk/Drop" not in getattr(schema_of(Desk), paths)
+
+
+def test_one_variant_of_a_dispatched_method_can_be_private():
+    method = singledispatchmethod(echo())
+    method.register(Slip, private(echo()))
+    assert "/desk.Desk/Drop" not in schema_of(subclass(Drop=method)).public
+
+
+def test_methods_that_a_thread_cannot_run_are_refused():
+    async def coroutine(self, request, context): ...
+
+    async def generator(self, request, context):
+        yield request
+
+    for method in coroutine, generator, staticmethod(echo()):
+        with pytest.raises(TypeError, match="plain `def One"):
+            subclass(One=method)()
+    with pytest.raises(TypeError, match="both @private and @not_replicated"):
+        subclass(One=private(echo()))()
+
+
+class Helped(Desk):
+    limit = 3
+
+    def One(self, request, context):
+        return Slip(text=self.plain() + self.static() + self.of_class())
+
+    def Other(self, request, context):
+        return setattr(self, "limit", 4) if request.number else getattr(self, request.text)
+
+    def plain(self):
+        return "a"
+
+    @staticmethod
+    def static():
+        return "b"
+
+    @classmethod
+    def of_class(cls):
+        return "c"
+
+
+def test_self_has_helpers_and_super():
+    class Child(Helped):
+        def One(self, request, context):
+            assert isinstance(self, ServiceMachine)
+            return super().One(request, context)
+
+    assert DeskStub(ServiceTester(Child).channel()).One(Slip()).text == "abc"
+
+
+@pytest.mark.parametrize(
+    "use", [Slip(text="texts"), Slip(text="limit"), Slip(text="time_ms"), Slip(number=1)]
+)
+def test_self_has_no_state(use):
+    with pytest.raises(grpc.RpcError, match=r"cannot use self\.") as raised:
+        DeskStub(ServiceTester(Helped).channel()).Other(use)
+    assert raised.value.code() == grpc.StatusCode.UNKNOWN
