@@ -218,4 +218,6 @@ def test_load_is_warned_once_if_it_may_invent_a_value_for_an_old_dump(read, vers
 
     add(restored(Filling(lambda _: logged.time()), noticed(Till(), TIME_MS)))
     is_warned = version == 2 and read is not int
-    assert ["self.created = " in each.stack for each in caplog.records] == [True] * is_warned
+    assert [
+        "self.created = " in each.stack and "in restore\n" not in each.stack for each in caplog.records
+    ] == [True] * is_warned

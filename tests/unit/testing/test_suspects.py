@@ -171,3 +171,8 @@ def test_long_responses_show_their_difference():
 def test_an_unserved_stream_is_named():
     with pytest.warns(UserWarning, match="will not serve till.Till/Follow"):
         simulate(type("Following", (Till,), {"Follow": lambda *_: ()}), **SHORT)
+
+
+def test_the_advice_for_a_service_speaks_of_dump_and_load():
+    with pytest.raises(SimulationFailed, match="dump and load lose something"):
+        simulate(type("Forgetting", (Till,), {"load": lambda *_: None}), **SHORT)
