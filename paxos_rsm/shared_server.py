@@ -380,9 +380,8 @@ class _Supervisor(threading.Thread):
     def _run_process(self, lock: int, listener: int) -> None:
         """Spawns the server process, and passes it the settings and the descriptors ``lock`` and ``listener``."""
         launch_request = {"introduction": self._introduction(), "linger_s": self._linger_s}
-        path = os.pathsep.join(each or os.getcwd() for each in sys.path)
         environment = {name: value for name, value in os.environ.items() if name not in OF_SYSTEMD}
-        environment |= {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+        environment |= {"PYTHONPATH": interpreter.import_path(), "PYTHONSAFEPATH": "1"}
         if interpreter.runs_modules_itself():
             # The server needs its own unpacked files, because it may outlive this process.
             environment["PYINSTALLER_RESET_ENVIRONMENT"] = "1"

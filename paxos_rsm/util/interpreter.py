@@ -13,6 +13,7 @@ RUN_FLAG = "--paxos-rsm-run"
 """First argument of a frozen application that is to run a module."""
 MODULES = (
     "paxos_rsm.cli.__main__",
+    "paxos_rsm.cli.lab.dev.worker",
     "paxos_rsm.cli.lab.forked_server",
     "paxos_rsm.cli.lab.load",
     "paxos_rsm.lab.local.proxy",
@@ -55,7 +56,26 @@ def module_command(module: str) -> list[str]:
     """Returns the command that runs one of :data:`MODULES`. Raises ConfigError if there is none."""
     if runs_modules_itself():
         return [sys.executable, RUN_FLAG, module]
-    return [python(), "-m", module.removesuffix(".__main__")]
+    return [python(), *["-P"] * (not _is_package_here()), "-m", module.removesuffix(".__main__")]
+
+
+def import_path() -> str:
+    """Returns the PYTHONPATH with which another process can import whatever this one can.
+
+    The working directory comes last, or a ``secrets.py`` in it would replace a module that this package needs. A server
+    puts that directory first when it imports the user's class.
+    """
+    folders = dict.fromkeys(map(os.path.abspath, sys.path))
+    last = None if _is_package_here() else os.getcwd()
+    return os.pathsep.join(sorted(folders, key=lambda each: each == last))
+
+
+def _is_package_here() -> bool:
+    """Whether this package is in the working directory, as in a checkout that is not installed."""
+    try:
+        return os.path.samefile(os.path.dirname(os.path.dirname(__file__)), "paxos_rsm")
+    except OSError:
+        return False
 
 
 def python() -> str:

@@ -6,6 +6,7 @@ from subprocess import PIPE, Popen
 
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
+from tests.integration.waiting import eventually
 
 COMMAND = "paxos-rsm cluster --size 1 --data-dir . --machine examples.counter:Counter"
 BROKEN = """
@@ -72,3 +73,13 @@ def test_the_crash_of_a_raw_machine_is_printed_once(tmp_path):
             if printed.count("restart it with") == 2:
                 break
     assert [printed.count(each) for each in ("Traceback", "1 // int(command)", "failed at slot")] == [1] * 3
+
+
+def test_a_breakpoint_is_skipped_and_named_also_beside_a_module_called_secrets(tmp_path):
+    (tmp_path / "broken.py").write_text(BROKEN.replace('return b"%d"', 'breakpoint(); return b"%d"'))
+    (tmp_path / "secrets.py").write_text("PASSWORD = ''\n")
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(2)[0])) as reader:
+        reader.start_cluster("paxos-rsm cluster --size 1 --machine broken:Broken --fresh")
+        assert reader.type("paxos-rsm submit 1 --command-timeout 1m").strip() == "1"
+        eventually(lambda: "paxos-rsm dev" in reader.cluster_output.read_text(), "warning")
+        assert "broken.py:5: breakpoint() is skipped" in reader.cluster_output.read_text()

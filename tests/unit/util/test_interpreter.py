@@ -10,14 +10,15 @@ import pytest
 from paxos_rsm._pyinstaller import hook_folders
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util import interpreter
-from paxos_rsm.util.interpreter import freeze_support, module_command, python
+from paxos_rsm.util.interpreter import freeze_support, import_path, module_command, python
 
 SERVER = "paxos_rsm.server.shared_process"
 
 
 @pytest.fixture(autouse=True)
-def fresh_process(monkeypatch):
+def fresh_process(monkeypatch, tmp_path):
     """Hides multiprocessing's executable and any earlier call of ``freeze_support``."""
+    monkeypatch.chdir(tmp_path)
     monkeypatch.delitem(sys.modules, "multiprocessing.spawn", raising=False)
     monkeypatch.setattr(interpreter, "_has_freeze_support", False)
 
@@ -39,7 +40,7 @@ def test_an_embedded_interpreter_uses_the_python_of_its_environment(executable, 
     found = tmp_path / "bin" / f"python3.{sys.version_info.minor}"
     found.parent.mkdir()
     found.touch(0o700)
-    assert module_command(SERVER) == [str(found), "-m", SERVER]
+    assert module_command(SERVER) == [str(found), "-P", "-m", SERVER]
 
 
 def test_a_frozen_application_needs_freeze_support_to_run_a_module(frozen, monkeypatch):
@@ -65,4 +66,12 @@ def test_the_executable_set_for_multiprocessing_takes_precedence(frozen, monkeyp
     monkeypatch.setitem(
         sys.modules, "multiprocessing.spawn", SimpleNamespace(get_executable=lambda: b"/opt/py")
     )
-    assert module_command(SERVER) == ["/opt/py", "-m", SERVER]
+    assert module_command(SERVER) == ["/opt/py", "-P", "-m", SERVER]
+
+
+def test_the_working_directory_comes_first_only_if_it_has_this_package(monkeypatch, tmp_path):
+    monkeypatch.setattr(sys, "path", ["", "/lib", str(tmp_path)])
+    assert import_path() == f"/lib:{tmp_path}"
+    monkeypatch.chdir(checkout := Path(interpreter.__file__).parents[2])
+    assert import_path() == f"{checkout}:/lib:{tmp_path}"
+    assert module_command(SERVER) == [sys.executable, "-m", SERVER]

@@ -2,6 +2,7 @@
 
 import json
 import os
+import queue
 import re
 import signal
 import sys
@@ -258,3 +259,16 @@ def test_fresh_chooses_the_usual_directory_and_has_no_variable(used):
     run("cluster", env={"PAXOS_RSM_CLUSTER_FRESH": "1", "PAXOS_RSM_FRESH": "1"})
     run("cluster", "--machine", "examples.counter:Counter", "--fresh")
     assert {store, machine} & all_files() == {store}
+
+
+def test_a_slow_stop_says_how_to_end_it(monkeypatch):
+    said = queue.SimpleQueue()
+    monkeypatch.setattr(module, "SLOW_STOP_S", 0)
+    monkeypatch.setattr(module.click, "echo", said.put)
+
+    def terminate(timeout_s):
+        assert said.get() == "stopping the servers"
+        assert "second Ctrl-C" in said.get()
+        return {}
+
+    module._end(SimpleNamespace(terminate=terminate, directory=""))
