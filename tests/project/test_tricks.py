@@ -60,7 +60,6 @@ ALLOWED = {
         FRAMES,
         "names the line of a command that reads a clock; never in production",
     ),
-    "util/skipped_breakpoints.py": (FRAMES, "names the line of a breakpoint; only in a local cluster"),
     # Replicated objects
     "objects/machine/calls.py": (FRAMES, "names the user's line in an error"),
     "objects/state/stack.py": (CTYPES, "the documented depth of calls, on every version of Python"),

@@ -36,9 +36,12 @@ class Reader(Terminal):
 
     def start_cluster(self, line):
         self.stop_cluster()
-        self.cluster, output = self.start(f"exec {line.partition(' #')[0]} --base-port {self.port}")
+        flag, ready = (
+            ("--port", "serving") if line.startswith("paxos-rsm dev") else ("--base-port", "leader: n")
+        )
+        self.cluster, output = self.start(f"exec {line.partition(' #')[0]} {flag} {self.port}")
         self.cluster_output = output
-        eventually(lambda: "leader: n" in output.read_text() or self.cluster.poll() is not None, "leader")
+        eventually(lambda: ready in output.read_text() or self.cluster.poll() is not None, repr(ready))
         assert self.cluster.poll() is None, f"{line}:\n{output.read_text()}"
 
     def stop_cluster(self):
@@ -57,7 +60,7 @@ class Reader(Terminal):
             program, _, rest = line.partition(" ")
             if program in ELSEWHERE and not shutil.which(ELSEWHERE[program]):
                 continue
-            if line.startswith("paxos-rsm cluster"):
+            if line.startswith(("paxos-rsm cluster", "paxos-rsm dev")):
                 self.start_cluster(line)
             elif program == "export":
                 exported = self.type(line, "env -0").split("\0")[:-1]

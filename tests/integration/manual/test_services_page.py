@@ -18,7 +18,7 @@ PAGE = "docs/build/grpc-services.md"
 def test_from_the_proto_to_a_refused_change(tmp_path):
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(PAGE)
-        assert "call shop.Stock/Sell" in reader.type("paxos-rsm log")
+        assert "call shop.Stock/Add" in reader.type("paxos-rsm log")
         reader.stop_cluster()
 
         proto = tmp_path / "stock.proto"

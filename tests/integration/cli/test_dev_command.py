@@ -1,0 +1,113 @@
+"""``paxos-rsm dev`` with its real processes. tests/unit/cli/lab/dev has the journal, the checks and the stubs."""
+
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from paxos_rsm import Client
+from tests.integration.cli.dev_session import dev_session
+from tests.integration.waiting import TIMEOUT_S, eventually
+
+TOTAL = """
+import logging, os, pdb, time
+from paxos_rsm import SimpleMachine
+
+class Total(SimpleMachine):
+    total = 0
+    def apply(self, command, at):
+        self.total += int(command)
+        print("printed", int(command))
+        logging.getLogger("mine").info("logged %d", int(command))
+        pass
+        return b"%d" % self.total
+    def query(self, request): return b"%d" % self.total
+    def dump(self): return b"%d" % self.total
+    def load(self, state): self.total = int(state)
+"""
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (tmp_path / "total.py").write_text(TOTAL)
+    (tmp_path / "secrets.py").write_text("PASSWORD = ''\n")
+    return tmp_path
+
+
+def is_refused(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) != 0
+
+
+def test_a_command_runs_once_through_a_pause_a_loop_and_a_crash(folder):
+    with (
+        dev_session(folder, "total:Total") as dev,
+        ThreadPoolExecutor(1) as pool,
+        Client(dev.endpoint, timeout_s=TIMEOUT_S) as client,
+    ):
+        dev.until("serving")
+        assert client.submit(b"1") == b"1"
+        dev.edit("total.py", "pass", "breakpoint(); self.total == 1 and pdb.set_trace()")
+        assert "(Pdb)" not in dev.until("serving")
+
+        call = pool.submit(client.submit, b"20")
+        dev.until("(Pdb)")
+        dev.type("p self.total * 1001")
+        dev.until("21021")
+        dev.edit(
+            "total.py", "breakpoint();", "while self.total > 1: print('looping'); time.sleep(9)\n       "
+        )
+        dev.until("looping")
+        dev.edit("total.py", "print('looping')", "raise OSError('broken')")
+        crash = dev.until("waiting for your next save")
+        assert (crash.count("Traceback"), crash.count("  File "), crash.count("OSError: broken")) == (1, 1, 1)
+        dev.edit("total.py", "raise OSError('broken')", "break")
+        assert call.result() == b"21"
+
+        dev.type("")
+        dev.until("self.total = 21")
+        assert [dev.output().count(each) for each in ("printed 1\n", "INFO mine: logged 1\n")] == [1, 1]
+    assert dev.process.returncode == 0
+
+
+def test_calls_wait_for_a_reload_and_are_refused_while_the_code_is_broken(folder):
+    with dev_session(folder, "total:Total") as dev:
+        dev.until("serving")
+        slow = "print('importing')\nwhile not os.path.exists('go'): time.sleep(0.01)\nclass"
+        dev.edit("total.py", "class", slow)
+        dev.until("importing")
+        with socket.create_connection(("127.0.0.1", dev.port), TIMEOUT_S) as early:
+            early.sendall(b"GET /livez HTTP/1.0\r\n\r\n")
+            (folder / "go").touch()
+            assert b" 200 " in early.recv(99)
+
+        dev.edit("total.py", "pass", "def oops(")
+        assert "paxos_rsm" not in dev.until("SyntaxError")
+        dev.until("waiting for your next save")
+        assert is_refused(dev.port)
+
+
+def test_the_data_survives_a_hangup_and_a_kill_and_only_fresh_deletes_it(folder):
+    elsewhere = {"PAXOS_RSM_DATA_DIR": str(folder / "real"), "PAXOS_RSM_DEV_FRESH": "1"}
+    with dev_session(folder, "total:Total", prefix=["nohup"]) as dev:
+        dev.until("serving")
+        dev.process.send_signal(signal.SIGHUP)
+        with Client(dev.endpoint, timeout_s=TIMEOUT_S) as client:
+            client.submit(b"5")
+        dev.process.kill()
+        assert dev.process.wait() == -signal.SIGKILL
+        eventually(lambda: is_refused(dev.port), "end of the worker")
+    for flags, total in (([], b"5"), (["--fresh"], b"0")):
+        with dev_session(folder, "total:Total", *flags, **elsewhere) as dev:
+            dev.until("serving")
+            with Client(dev.endpoint, timeout_s=TIMEOUT_S) as client:
+                assert client.query(b"") == total
+    assert not (folder / "real").exists()
+
+
+def test_an_installed_copy_is_named(folder):
+    (installed := folder / "env/site-packages").mkdir(parents=True)
+    (folder / "total.py").rename(installed / "total.py")
+    with dev_session(folder, "total:Total", PYTHONPATH=str(installed)) as dev:
+        dev.until("site-packages/total.py runs, but is not watched")

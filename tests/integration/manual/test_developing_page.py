@@ -1,0 +1,39 @@
+"""Follows the guide on ``paxos-rsm dev``, and compares its terminal with the page."""
+
+import re
+from contextlib import closing
+
+import pytest
+
+from tests.integration.cli.dev_session import dev_session
+from tests.integration.manual.reader import Reader
+from tests.manual import ROOT, all_blocks
+
+pytestmark = pytest.mark.manual
+
+VARYING = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms|127\.0\.0\.1:\d+")
+
+
+def test_the_terminal_shows_what_the_page_does(tmp_path):
+    page = (ROOT / "docs/build/developing.md").read_text("utf-8")
+    proto, servicer, start, calls, shown, methods, reloaded, state, *_ = all_blocks(page)
+    for block in (proto, servicer):
+        (tmp_path / block.file).write_text(block.text)
+    with dev_session(tmp_path, start.text.split()[-1]) as dev, closing(Reader(tmp_path, dev.port)) as reader:
+
+        def check(block):
+            printed = dev.until(block.text.splitlines(keepends=True)[-1])
+            assert VARYING.sub("", printed).lstrip() == VARYING.sub("", block.text)
+
+        reader.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
+        reader.console(calls.text)
+        check(shown)
+        dev.edit("seats.py", "json.loads(state)\n", f"json.loads(state)\n{methods.text}")
+        check(reloaded)
+        assert "warning" not in dev.until("Ctrl-C stops\n")
+        dev.type("")
+        check(state)
+
+        dev.edit("seats.proto", "guest = 2;", "guest = 2; int32 row = 3;")
+        assert "generated seats_pb2.py\n" in dev.until("serving")
+        assert dev.call("/Seats/Hold", number=5, row=1) == {"number": 5, "row": 1}
