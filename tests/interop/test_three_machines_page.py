@@ -468,7 +468,7 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
             jobs = "promtool query instant http://127.0.0.1:9090 'count(sum by (job) (up) == 3)'"
             reader.wait_for(jobs, "=> 2 @")
             assert reader.type("ssh db1 stat -c %U /var/lib/paxos-rsm-keys/log") == "paxos-rsm-keys\n"
-            assert "denied" in reader.type("ssh db1 paxos-rsm-keys put app/a 1", 1), "a server is not root"
+            assert "user name not found" in reader.type("ssh db1 paxos-rsm-keys put app/a 1", 1), "not root"
 
             renumber(*dist.iterdir(), "99.0")
             reader.type(upgrade)
