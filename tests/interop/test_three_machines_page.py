@@ -453,7 +453,7 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
             assert caller.stdout.readline() == "1\n"
 
             # Three mistakes: no name, the ports of the service, and its release.
-            machines = "paxos-rsm setup db1=10.0.0.1 db2=10.0.0.2 db3=10.0.0.3"
+            machines = set_up.partition(" --")[0]
             for flags, wheel, words in (
                 ("--to unnamed", "dist/*.whl", "--cluster NAME"),
                 ("--to same-ports --cluster keys", "dist/*.whl", "has the port"),
