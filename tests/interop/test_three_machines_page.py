@@ -500,7 +500,9 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
     assert caller.returncode == 0, "a call of the service has failed"
     assert answers == [str(cents) for cents in range(2, len(answers) + 2)]
     assert servers_of_the_service() == before
-    reader.wait_until_well()
+    reader.wait_for("paxos-rsm doctor", "Everything is well")
+    targets = """curl -sS http://127.0.0.1:9090/api/v1/targets | grep -o '"health":"[a-z]*"' | uniq -c"""
+    reader.wait_for(targets, ' 3 "health":"up"')
     tell(f"the service answered all {len(answers) + 1} calls beside the steps of {CLUSTERS_PAGE}")
 
 
