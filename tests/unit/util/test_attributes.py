@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import pytest
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
 from paxos_rsm._proto.servicer_pb2 import ServiceCall
 from paxos_rsm.util.attributes import TooLarge, first_differences, state_of
@@ -42,7 +43,13 @@ def compared(old, new):
         ({2, 1}, [1, 2], ["self.a: set(1, 2) -> [1, 2]"]),
         ({*range(99)}, {*range(100)}, ["self.a[99]: missing -> 99"]),
         (defaultdict(int), {}, ["self.a: defaultdict() -> {}"]),
-        (ServiceCall(path="a  b"), ServiceCall(path="a b"), ['self.a: path: "a  b" -> path: "a b"']),
+        (ServiceCall(path="a  b"), ServiceCall(path="a b"), ["self.a.path: 'a  b' -> 'a b'"]),
+        (
+            None,
+            ServiceCall(metadata=[{"key": "k"}]),
+            ["self.a: None -> ServiceCall(metadata=[Header(key='k')])"],
+        ),
+        (FieldDescriptorProto(), FieldDescriptorProto(type=8), ["self.a.type: missing -> 'TYPE_BOOL'"]),
         (Unreadable(), 1, ["self.a: ? -> 1"]),
         ([0] * 6, [1] * 6, [*(f"self.a[{index}]: 0 -> 1" for index in range(4)), "and 2 more"]),
     ],
