@@ -9,7 +9,7 @@ from paxos_rsm.lab.local.ports import PortHolder
 from tests.interop.processes import running, wait_for_port
 from tests.interop.programs import command
 
-__all__ = ["PROXIES", "proxy_to"]
+__all__ = ["PROXIES", "plain_nginx", "proxy_to"]
 
 MANUAL = Path(__file__).parents[2] / "docs/operate/tls.md"
 
@@ -108,5 +108,18 @@ async def proxy_to(name: str, target: int, ca: Path, folder: Path) -> AsyncItera
         # Caddy writes below this directory.
         environment = {"HOME": str(folder)}
         async with running(program, *arguments, str(configuration), environment=environment) as process:
+            await wait_for_port(process, port)
+            yield port
+
+
+@asynccontextmanager
+async def plain_nginx(target: int, folder: Path) -> AsyncIterator[int]:
+    """Starts nginx with only ``proxy_pass`` to the port ``target``, and returns its port. Raises Unavailable."""
+    program, configuration = command("nginx"), folder / "nginx.conf"
+    with PortHolder() as ports:
+        (port,) = ports.take(1)
+        text = NGINX.format(folder=folder, port=port, target=target, directives="proxy_pass http://servers")
+        configuration.write_text(text.replace(" http2;", ";"))
+        async with running(program, "-p", str(folder), "-c", str(configuration)) as process:
             await wait_for_port(process, port)
             yield port

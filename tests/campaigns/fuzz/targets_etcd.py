@@ -3,6 +3,7 @@
 import asyncio
 import json
 from functools import partial
+from random import Random
 from types import SimpleNamespace
 
 from google.protobuf import json_format
@@ -22,6 +23,7 @@ from paxos_rsm.wire.http1.http_responses import Response
 from paxos_rsm.wire.memory_budget import MemoryBudget
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, require, run, take_with
+from tests.support.http_requests import by_h11, by_reader, cut, drawn_requests
 
 # ---- answers to the client -----------------------------------------------------------------------------------
 
@@ -170,6 +172,14 @@ def _take_requests(data):
     run(_converse(data))
 
 
+def _read_as_h11(data):
+    expected = by_h11(data)
+    for pieces in ([data], cut(Random(data), data)):
+        require(by_reader(pieces) == expected, f"h11 reads {pieces!r:.2000} differently")
+    if expected[1] != "well":
+        raise Answered(str(expected[1]))
+
+
 # ---- the gateway ---------------------------------------------------------------------------------------------
 
 _REQUESTS = (
@@ -253,6 +263,7 @@ TARGETS = (
     Target("client-keep-alive", _make_renewal, _take_renewal, (LostError,)),
     Target("client-lists", _make_list, _take_list, (RpcError,)),
     Target("http-requests", _make_requests, _take_requests, is_proto=False),
+    Target("http-beside-h11", lambda rng: (None, drawn_requests(rng)), _read_as_h11, is_proto=False),
     Target("gateway-json", _make_json, _take_json, is_proto=False),
     Target("gateway-stream", _make_objects, _take_objects, (StatusError,), is_proto=False, blows_up=False),
 )

@@ -36,7 +36,7 @@ class Ports:
 @pytest.fixture(params=["HTTP/1.1", "HTTP/2"])
 def serving(request, tmp_path):
     @asynccontextmanager
-    async def serve(**settings):
+    async def serve(machine_type=Parcels, **settings):
         with PortHolder() as holder:
             peer, *urls = (f"http://127.0.0.1:{port}" for port in holder.take_row(4))
             names = [f"listen_{kind}_urls" for kind in ("client", "service", "metrics")]
@@ -47,7 +47,12 @@ def serving(request, tmp_path):
                 httpx.AsyncClient(base_url=url, trust_env=False, timeout=None, **versions) for url in urls[:2]
             ]
             clients.append(httpx.AsyncClient(base_url=urls[2], trust_env=False, timeout=None))
-            async with Server(config, machine := Parcels()) as server, clients[0], clients[1], clients[2]:
+            async with (
+                Server(config, machine := machine_type()) as server,
+                clients[0],
+                clients[1],
+                clients[2],
+            ):
                 yield Ports(server, machine, clients)
 
     return serve
@@ -205,6 +210,20 @@ async def test_bad_requests_name_their_cause_and_never_run(ports):
         assert (messages, end["error"]["code"]) == ([], "invalid_argument")
     assert (await ports.service.post(COUNT, json={})).json() == {}
     assert (ports.machine.sent, ports.method(FOLLOW).started) == (0, 0)
+
+
+class UnmarkedParcels(Parcels):
+    def Follow(self, request, context):
+        yield request
+
+
+async def test_a_refused_server_stream_ends_with_its_reason(serving):
+    async with serving(UnmarkedParcels) as ports:
+        messages, end = await stream(ports.service, enveloped(b"{}"))
+        assert (messages, end["error"]["code"]) == ([], "unimplemented")
+        assert "no_side_effects" in end["error"]["message"]
+        for path, kind in ((FOLLOW, "application/json"), (UPLOAD, "application/connect+json")):
+            assert (await ports.service.post(path, headers={"content-type": kind})).status_code == 501
 
 
 async def test_a_body_above_the_limit_is_refused_before_it_is_sent(ports):

@@ -1,4 +1,4 @@
-"""Bugs in gRPC over HTTP/2."""
+"""Bugs in gRPC over HTTP/2, and in JSON over HTTP."""
 
 from tests.campaigns.mutants.mutant import Mutant
 
@@ -68,5 +68,83 @@ WIRE = (
             "tests/unit/wire/test_header_blocks.py::test_the_same_block_has_another_meaning_after_the_table_has_changed",
         ),
         fast=True,
+    ),
+    Mutant(
+        name="fast-path-reads-a-chunked-head",
+        at="wire.http1.request_reader:RequestReader._usual_head",
+        old='or "transfer-encoding" in headers',
+        new="",
+        rule="the fast path gives the same requests as h11",
+        why="the chunks of a body become the next request",
+        tests=("tests/unit/wire/http1/test_request_reader.py::test_each_unusual_header_is_read_as_by_h11",),
+    ),
+    Mutant(
+        name="fast-path-takes-the-last-length",
+        at="wire.http1.request_reader:RequestReader._usual_head",
+        old="len(headers) < len(fields) or",
+        new="",
+        rule="the fast path gives the same requests as h11",
+        why="a proxy and the server disagree on the end of a request with two lengths",
+        tests=("tests/unit/wire/http1/test_request_reader.py::test_each_unusual_header_is_read_as_by_h11",),
+    ),
+    Mutant(
+        name="unread-body-becomes-a-request",
+        at="wire.http1.http_connection:HttpConnection._send",
+        old="keeps_alive = keeps_alive and not self._reader.is_in_body",
+        new="self._reader.is_in_body = False",
+        rule="a connection with an unread body is closed",
+        why="the body of a refused request is executed",
+        tests=("tests/unit/wire/http1/test_http_connection.py::test_an_unread_body_never_becomes_a_request",),
+    ),
+    Mutant(
+        name="idle-timer-ignores-later-requests",
+        at="wire.http1.http_connection:HttpConnection._check_idle",
+        old="self._loop.call_later(left_s, self._check_idle)",
+        new="self._loop.call_later(left_s, self.transport.abort)",
+        rule="only an idle connection times out",
+        why="a busy connection is reset 75 s after it began",
+        tests=(
+            "tests/unit/wire/http1/test_http_connection.py::test_each_request_gives_its_connection_the_whole_idle_time",
+        ),
+    ),
+    Mutant(
+        name="http-responses-bypass-the-budget",
+        at="wire.inner_channel:InnerCall.send_data",
+        old="or len(data) > self.send_window",
+        new="",
+        rule="responses beyond the window stay in the memory budget",
+        why="HTTP clients that do not read exhaust the server's memory",
+        tests=(
+            "tests/unit/wire/test_inner_channel.py::test_responses_beyond_the_window_stay_in_the_budget_until_they_are_taken",
+        ),
+    ),
+    Mutant(
+        name="stop-overlooks-http-calls",
+        at="wire.inner_channel:InnerChannel.call",
+        old="self.server.attach(self)",
+        new="pass",
+        rule="a stop waits for the calls in progress, and then ends them",
+        why="a server stops in the middle of an HTTP call",
+        tests=(
+            "tests/unit/wire/test_inner_channel.py::test_a_call_in_progress_ends_during_the_grace_of_a_stop",
+        ),
+    ),
+    Mutant(
+        name="json-integer-is-truncated",
+        at="util.json_values:_integer",
+        old="(whole := int(number)) != number",
+        new="(whole := int(number)) > NUMBER_MAX",
+        rule="a request runs with the value that it names",
+        why="a fraction in an integer field is dropped",
+        tests=("tests/unit/servicer/test_json_numbers.py::test_a_number_that_does_not_fit_is_refused",),
+    ),
+    Mutant(
+        name="json-duration-keeps-its-exponent",
+        at="util.json_values:exact_duration",
+        old='return f"{seconds:.9f}s"',
+        new="return value",
+        rule="a request runs with the value that it names",
+        why="the Duration 2.5e-05s runs as two seconds",
+        tests=("tests/unit/servicer/test_json_numbers.py::test_a_number_is_read_as_it_was_written",),
     ),
 )

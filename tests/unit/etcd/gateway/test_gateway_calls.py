@@ -171,3 +171,23 @@ def test_routes_know_their_grpc_method_and_whether_they_stream():
 
 
 KINDS = {"kv/range": (False, False), "watch": (True, True), "maintenance/snapshot": (False, True)}
+
+
+async def test_a_number_is_exact_or_refused_alone_and_in_a_stream(screen):
+    for written, meant in (("1e18", 10**18), ('"9007199254740993.0"', 2**53 + 1), ("60.0", 60)):
+        text = f'{{"lease": {written}}}'
+        assert [await parsed(screen, text, lock_pb2.LockRequest)] == await read_all(screen, text.encode())
+        assert (await parsed(screen, text, lock_pb2.LockRequest)).lease == meant
+    for written in ("9007199254740993.0", "1.00000000000000000001"):
+        with pytest.raises(StatusError, match=f"{written} does not fit the field lease"):
+            await parsed(screen, f'{{"lease": {written}}}', lock_pb2.LockRequest)
+        with pytest.raises(StatusError, match=f"{written} does not fit the field lease"):
+            await read_all(screen, f'{{"lease": {written}}}'.encode())
+    with pytest.raises(StatusError, match="does not fit the field sort_order"):
+        await parsed(screen, '{"sort_order": 1.5}')
+
+
+@pytest.mark.parametrize("depth", [60, 200, 400, 5_000])
+async def test_the_refusal_of_a_deep_transaction_names_the_nesting(screen, depth):
+    with pytest.raises(StatusError, match="nested"):
+        await parsed(screen, '{"success":[{"request_txn":' * depth + "{}" + "}]}" * depth, kv_pb2.TxnRequest)

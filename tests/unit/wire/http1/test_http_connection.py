@@ -172,3 +172,51 @@ async def test_a_client_that_sends_much_in_little_pieces_does_not_hold_up_the_se
         async with other_work() as work:
             assert (await http.said(said)).count(OK) == answers
         assert work.turns > (1_000 if answers > 2 else 5_000 // http_connection.CHUNKS_AT_ONCE)
+
+
+PUT = b'POST /v3/kv/put HTTP/1.1\r\nHost: h\r\n%bContent-Length: 14\r\n\r\n{"key":"YQ=="}'
+
+
+async def test_an_offer_of_h2c_and_empty_lines_between_requests_keep_the_connection(http):
+    offer = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n"
+    answer = await http.said(PUT % offer + b"\r\n" + PUT % b"" + b"\n", b"\r\n", LAST % b"/livez")
+    assert (answer.count(OK), answer.count(b"Connection: close")) == (3, 1)
+
+
+async def test_an_unread_body_never_becomes_a_request(http):
+    for framing, body in (
+        (b"Content-Length: %d" % len(LIVE), LIVE),
+        (b"Transfer-Encoding: chunked", b"%x\r\n%b\r\n0\r\n\r\n" % (len(LIVE), LIVE)),
+        (b"Connection: Upgrade\r\nUpgrade: websocket", LIVE),
+    ):
+        answer = await http.said(
+            b"POST /v3/none HTTP/1.1\r\nHost: h\r\n%b\r\n\r\n%b" % (framing, body) + LIVE
+        )
+        assert (answer.count(b"HTTP/1.1 "), answer.count(b"Connection: close")) == (1, 1), framing
+
+
+async def test_each_request_gives_its_connection_the_whole_idle_time(http):
+    reader, writer = await http.connect()
+    for _ in range(3):
+        await asyncio.sleep(http_connection.REQUEST_S * 0.7)
+        writer.write(LIVE)
+        await reader.readuntil(b"ok\n")
+    await asyncio.sleep(http_connection.REQUEST_S * 1.1)
+    assert not http.server.connections
+    writer.close()
+
+
+@pytest.mark.parametrize("version", [b"1.0", b"1.1"])
+async def test_a_watch_tells_nginx_not_to_buffer_it_and_outlasts_the_idle_time(http, version):
+    reader, writer = await http.connect()
+    body = b'{"create_request":{"key":"YQ=="}}'
+    writer.write(
+        b"POST /v3/watch HTTP/%b\r\nHost: h\r\nContent-Length: %d\r\n\r\n%b" % (version, len(body), body)
+    )
+    head = await reader.readuntil(b"\r\n\r\n")
+    assert b"\r\nX-Accel-Buffering: no\r\n" in head
+    assert (b"chunked" in head) is (version == b"1.1")
+    await asyncio.sleep(http_connection.REQUEST_S * 1.1)
+    assert b"X-Accel" not in await http.said(PUT % b"Connection: close\r\n")
+    await reader.readuntil(b'"events"')
+    writer.close()
