@@ -111,3 +111,18 @@ def test_an_installed_copy_is_named(folder):
     (folder / "total.py").rename(installed / "total.py")
     with dev_session(folder, "total:Total", PYTHONPATH=str(installed)) as dev:
         dev.until("site-packages/total.py runs, but is not watched")
+
+
+def test_a_snapshot_of_earlier_code_is_never_loaded(folder):
+    often = (
+        "import __main__ as m, functools\nm.Tuning = functools.partial(m.Tuning, snapshot_log_bytes=65536)\n"
+    )
+    (folder / "total.py").write_text(often + TOTAL)
+    with dev_session(folder, "total:Total") as dev, Client(dev.endpoint, timeout_s=TIMEOUT_S) as client:
+        dev.until("serving")
+        for _ in range(50):
+            client.submit(b"1".ljust(4000))
+        eventually(lambda: list(folder.glob(".paxos-rsm-dev/*/member/snapshots/*.snap")), "snapshot")
+        dev.edit("total.py", "+= int(command)", "+= 2 * int(command)")
+        dev.until("50 ran again, 50 answered differently")
+        assert client.submit(b"1") == b"102"
