@@ -107,7 +107,7 @@ def test_the_process_prefers_the_variables_of_the_command(nobody):
         PAXOS_RSM_UNIT_ENDPOINTS=nobody,
         PAXOS_RSM_ENDPOINTS="unix:///nowhere",
     ).stderr.decode()
-    assert (nobody in said, "nowhere" in said, "Warning" in said) == (True, False, False), said
+    assert (nobody in said, "nowhere" in said, "PAXOS_RSM" in said) == (True, False, False), said
 
 
 @pytest.mark.slow

@@ -71,6 +71,15 @@ def test_a_directory_keeps_its_name(flag, unit, lost):
     assert [file.stem for file in Path("here/db1").glob("*.service")] == [unit]
 
 
+def test_a_forgotten_name_causes_a_warning_with_the_way_back():
+    assert "Warning" not in set_up("db1=127.0.0.1 --client-port 2579") + set_up("")
+    before = Path("paxos/db1/paxos-rsm.default").read_text()
+    said = set_up("db1=127.0.0.1 --client-port 2479 --peer-port 2480")
+    assert "needs --cluster" in said
+    set_up(re.search("run: paxos-rsm setup (.*)", said)[1])
+    assert Path("paxos/db1/paxos-rsm.default").read_text() == before
+
+
 @pytest.fixture
 def plan():
     """The file of a cluster that has the wheel OLD."""
