@@ -47,6 +47,8 @@ table inet page {{
 }}
 END"""
 """Step 3."""
+PROJECT = '[project]\nname = "{}"\nversion = "1.0"\nrequires-python = ">=3.11"\n'
+"""Without the last line, hatchling would put py2.py3 into the wheel's name."""
 SHOP = """
 from paxos_rsm import Replicated, command, query
 
@@ -306,7 +308,7 @@ def test_objects_are_deployed_and_changed(computers, tmp_path):
     declared, deploy, use = (each.text for each in blocks(PAGE, "## Deploy objects", MACHINE))
     for step in (install, set_up, servers, start, users):
         reader.type(step)
-    (tmp_path / "pyproject.toml").write_text(f'[project]\nname = "shop"\nversion = "1.0"\n{declared}')
+    (tmp_path / "pyproject.toml").write_text(PROJECT.format("shop") + declared)
 
     # Deploys the package, and then a version with another query. The objects keep their state.
     for more in ("", "    @query\n    def motto(self) -> str:\n        return 'new'\n"):
@@ -326,7 +328,7 @@ def test_objects_are_deployed_and_changed(computers, tmp_path):
 @pytest.mark.timeout(1800)
 def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, tmp_path):
     def build_bank(version):
-        (tmp_path / "pyproject.toml").write_text('[project]\nname = "bank"\nversion = "1.0"\n')
+        (tmp_path / "pyproject.toml").write_text(PROJECT.format("bank"))
         (tmp_path / "bank.py").write_text(BANK.format(version=version))
         build(tmp_path, reader.fourth.path(HOME))
 
