@@ -122,7 +122,7 @@ def test_a_snapshot_of_earlier_code_is_never_loaded(folder):
         dev.until("serving")
         for _ in range(50):
             client.submit(b"1".ljust(4000))
-        eventually(lambda: list(folder.glob(".paxos-rsm-dev/*/member/snapshots/*.snap")), "snapshot")
+        eventually(lambda: list(folder.glob(".paxos-rsm-dev/*/member/snapshots/*.snapshot")), "snapshot")
         dev.edit("total.py", "+= int(command)", "+= 2 * int(command)")
         dev.until("50 ran again, 50 answered differently")
         assert client.submit(b"1") == b"102"
