@@ -19,7 +19,7 @@ class Total(SimpleMachine):
     def apply(self, command, at):
         self.total += int(command)
         print("printed", int(command))
-        logging.getLogger("mine").info("logged %d", int(command))
+        logging.getLogger(__name__).debug("logged %d", int(command))
         pass
         return b"%d" % self.total
     def query(self, request): return b"%d" % self.total
@@ -58,7 +58,8 @@ def test_a_command_runs_once_through_a_pause_a_loop_and_a_crash(folder):
         dev.edit(
             "total.py", "breakpoint();", "while self.total > 1: print('looping'); time.sleep(9)\n       "
         )
-        dev.until("looping")
+        dev.until("warning: b'20' is still running")
+        assert 'total.py", line 11, in apply' in dev.until("while self.total > 1")
         dev.edit("total.py", "print('looping')", "raise OSError('broken')")
         crash = dev.until("waiting for your next save")
         assert (crash.count("Traceback"), crash.count("  File "), crash.count("OSError: broken")) == (1, 1, 1)
@@ -67,7 +68,7 @@ def test_a_command_runs_once_through_a_pause_a_loop_and_a_crash(folder):
 
         dev.type("")
         dev.until("self.total = 21")
-        assert [dev.output().count(each) for each in ("printed 1\n", "INFO mine: logged 1\n")] == [1, 1]
+        assert [dev.output().count(each) for each in ("printed 1\n", "DEBUG total: logged 1\n")] == [1, 1]
     assert dev.process.returncode == 0
 
 

@@ -5,6 +5,7 @@ import logging
 import sys
 import threading
 import time
+from bdb import BdbQuit
 from functools import partial
 
 import grpc
@@ -258,3 +259,12 @@ def test_only_the_thread_of_a_replay_is_muted(printed, monkeypatch, caplog, requ
             (other := threading.Thread(target=speak, args=["other"])).start()
             other.join()
     assert (printed(), caplog.messages) == ("other", ["other"])
+
+
+def test_quitting_the_debugger_is_not_blamed_on_the_code(start, printed):
+    def quit_after_a_change(self, request, context):
+        self.guests["1"] = ""
+        raise BdbQuit
+
+    book(start(edited(Book=quit_after_a_change)), 1)
+    assert printed().splitlines()[1:] == ["    self.guests['1']: missing -> ''"]
