@@ -17,6 +17,7 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 
 INTEGERS = {Field.CPPTYPE_INT32, Field.CPPTYPE_INT64, Field.CPPTYPE_UINT32, Field.CPPTYPE_UINT64}
 ENUM = Field.CPPTYPE_ENUM
+QUOTED_NUMBER = re.compile(r"\s*+[-+]?\d[\d_]*+\s*+")
 FLOAT = struct.Struct("<f")
 NUMBER_MAX = 2**64
 """No integer or Duration is larger. Writing out a much larger number would take long."""
@@ -63,15 +64,21 @@ def exact_scalar(value: Any, field: Any) -> Any:
         return value
     if kind in INTEGERS and (type(value) is int or (type(value) is str and value.isdecimal())):
         return value
-    if kind == Field.CPPTYPE_BOOL or not isinstance(
-        value, int | float if kind == ENUM else str | int | float
-    ):
+    if kind == Field.CPPTYPE_BOOL or not isinstance(value, str | int | float) or is_enum_name(value, field):
         return value
     if type(value) is not bool:
         with suppress(ArithmeticError, ValueError):
             return _integer(value, kind) if kind in INTEGERS or kind == ENUM else _float(value, kind)
     shown = repr(value) if isinstance(value, float) else json.dumps(value)
-    raise ValueError(f"{shown:.40} does not fit the field {field.name}")
+    hint = ". Write a large integer in full, without a point" * (
+        kind in INTEGERS and type(value) is _WrittenNumber
+    )
+    raise ValueError(f"{shown:.40} does not fit the field {field.name}{hint}")
+
+
+def is_enum_name(value: Any, field: Any) -> bool:
+    """Whether a value is text for an enum, and not a quoted number."""
+    return field.cpp_type == ENUM and type(value) is str and not QUOTED_NUMBER.fullmatch(value)
 
 
 def _integer(value: str | float, kind: int) -> int:

@@ -67,6 +67,8 @@ def read(text, **options):
         ("took", '" -0.5s"', "-0.500s"),
         ("took", '"0.30000000000000004s"', "0.300s"),
         ("took", '"1e-999999999s"', "0s"),
+        ("unit", '"0"', "METRE"),
+        ("at", '"2027-01-01T05:30:00+05:30"', "2027-01-01T00:00:00Z"),
         ("at", '"2027-01-01T00:00:02.5Z"', "2027-01-01T00:00:02.500Z"),
     ],
 )
@@ -82,12 +84,13 @@ def test_a_number_is_read_as_it_was_written(name, written, meant):
         *(("rate", each) for each in ("1e39", '"1e39"', '"-1e39"', str(10**39))),
         *(("sum", each) for each in ('"1e400"', str(10**400))),
         *(("took", each) for each in ("1.5", '"90m"', '"1e999999999s"', '"NaNs"', '"s"')),
-        ("at", '"2027-01-01T00:00:2.5e-05Z"'),
+        *(("at", f'"2027-01-01T00:00:{each}"') for each in ("2.5e-05Z", "02", "02+0530:00")),
+        ("unit", '"4294967296"'),
     ],
     ids=lambda value: value[:30],
 )
 def test_a_number_that_does_not_fit_is_refused(name, written):
-    with pytest.raises(ValueError, match={"took": "Duration", "at": "Timestamp"}.get(name, name)):
+    with pytest.raises(ValueError, match={"took": "Duration", "at": "time zone"}.get(name, name)):
         read(f'{{"{name}": {written}}}')
 
 

@@ -195,6 +195,11 @@ async def test_an_unread_body_never_becomes_a_request(http):
         assert (answer.count(b"HTTP/1.1 "), answer.count(b"Connection: close")) == (1, 1), framing
 
 
+async def test_an_empty_chunked_body_keeps_the_connection_although_it_is_not_read(http):
+    empty = b"GET /livez HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"
+    assert (await http.said(empty + LAST % b"/livez")).count(OK) == 2
+
+
 async def test_each_request_gives_its_connection_the_whole_idle_time(http):
     reader, writer = await http.connect()
     for _ in range(3):
