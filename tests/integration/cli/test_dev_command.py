@@ -3,12 +3,15 @@
 import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
 from paxos_rsm import Client
 from tests.integration.cli.dev_session import dev_session
 from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.manual import blocks
 
 TOTAL = """
 import logging, os, pdb, time
@@ -127,3 +130,24 @@ def test_a_snapshot_of_earlier_code_is_never_loaded(folder):
         dev.edit("total.py", "+= int(command)", "+= 2 * int(command)")
         dev.until("50 ran again, 50 answered differently")
         assert client.submit(b"1") == b"102"
+
+
+def test_a_method_outside_the_log_is_printed_and_not_run_again(folder):
+    for file, _, text in blocks("docs/build/not-replicated.md"):
+        if file.startswith("wallet."):
+            (folder / file).write_text(text.replace("time.sleep(1)", "print('charged', 100 // cents)"))
+    with (
+        dev_session(folder, "wallet:Wallet") as dev,
+        closing(HTTPConnection(dev.endpoint, timeout=TIMEOUT_S)) as connection,
+    ):
+        dev.until("serving")
+        for cents in 5, 0:
+            headers = {"content-type": "application/json", "idempotency-key": "k"}
+            connection.request("POST", "/Wallet/TopUp", f'{{"cents": {cents}}}', headers)
+            connection.getresponse().read()
+        assert "Wallet/Credit" in dev.until("Wallet/TopUp {cents: 5} -> {cents: 5}")
+        trace = dev.until("Wallet/TopUp {} -> UNKNOWN")
+        assert "ZeroDivisionError" in trace
+        assert "unreplicated.py" not in trace
+        dev.edit("wallet.py", "import time", "import time, os")
+        assert "charged" not in dev.until("1 ran again, 0 answered differently")

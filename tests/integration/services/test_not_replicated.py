@@ -159,6 +159,30 @@ def test_commands_have_the_callers_name_and_separate_keys(script):
     assert tester.machine.texts == [each[":caller"] for each in tester.machine.metadata] == ["ann", "bob"]
 
 
+def test_forwarded_metadata_does_not_replace_the_derived_keys(desk, script):
+    script(
+        lambda request, context, own: [
+            own.Put(request, metadata=context.invocation_metadata()) for _ in "ab"
+        ][-1]
+    )
+    assert [desk.stub.One(Slip(), metadata=[*KEY, ("token", "secret")]).number for _ in range(2)] == [2, 2]
+
+
+def test_a_methods_own_failure_forbids_retries_of_a_keyed_call(desk, script):
+    def trailers(**options):
+        return list(error_of(desk.stub.One, Slip(), **options).trailing_metadata())
+
+    script(lambda _, context, _own: context.abort(grpc.StatusCode.UNAVAILABLE, "the provider is down"))
+    assert (trailers(), trailers(metadata=KEY)) == ([], [("grpc-retry-pushback-ms", "-1")])
+
+
+def test_a_full_table_of_keys_is_a_plain_refusal_of_the_first_command(script):
+    desk = DeskStub(ServiceTester(type("Small", (Desk,), {"idempotency_bytes": 1})).channel())
+    script(lambda request, _, own: own.Put(request))
+    codes = [status_of(each, Slip(), metadata=KEY) for each in (desk.One, desk.Other)]
+    assert codes == ["OK", "RESOURCE_EXHAUSTED"]
+
+
 def test_an_empty_key_and_the_first_response_end_the_derivation(desk, script):
     @script
     def _(request, _context, own):
@@ -203,6 +227,14 @@ def test_a_refusal_after_a_command_denies_nothing(desk, script):
     error = error_of(desk.stub.One, Slip(text="another request"), metadata=KEY)
     assert (error.code().name, "not executed" in error.details()) == ("UNKNOWN", False)
 
+    @script
+    def _(request, context, own):
+        own.Put(request)
+        context.abort(grpc.StatusCode.INVALID_ARGUMENT, "not executed: passed on")
+
+    error = error_of(desk.stub.One, Slip())
+    assert (error.code().name, "not executed" in error.details()) == ("UNKNOWN", False)
+
 
 @pytest.mark.parametrize(
     ("outage", "commands_before", "metadata", "status"),
@@ -232,6 +264,7 @@ def test_an_outage_invites_only_a_safe_retry(
 
     error = error_of(member.stub.One, Slip(), metadata=metadata)
     assert (error.code().name, "not executed" in error.details()) == (status, False)
+    assert not error.trailing_metadata()
 
 
 def test_a_cut_upload_never_looks_complete(desk, script):
@@ -274,7 +307,7 @@ def test_a_stream_cleans_up_when_its_caller_leaves(desk, script):
 LEARN = {
     "a wait": lambda _context, own: status_of(own.Await, Slip(text="never")),
     "is_active": lambda context, _own: eventually(lambda: not context.is_active(), "end"),
-    "time_remaining": lambda context, _own: eventually(lambda: context.time_remaining() == 0, "deadline"),
+    "its own timeout": lambda context, _own: Event().wait(context.time_remaining() + 0.01),
 }
 
 

@@ -189,8 +189,9 @@ def test_streams_of_requests_go_to_the_members_in_turn(kind):
         function.future = function
         return SimpleNamespace(unary_unary=None, **{kind: lambda path: function})
 
-    upload = getattr(FailoverChannel(map(channel, range(3))), kind)("/files.Files/Upload")
-    assert {upload([]), upload.future([]), upload([])} == {0, 1, 2}
+    new_function = getattr(FailoverChannel(map(channel, range(3))), kind)
+    upload = new_function("/files.Files/Upload")
+    assert {upload([]), upload.future([]), new_function("/files.Files/Upload")([])} == {0, 1, 2}
 
 
 @pytest.mark.parametrize(

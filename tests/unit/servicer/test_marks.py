@@ -99,3 +99,10 @@ def test_self_has_no_state(use):
     with pytest.raises(grpc.RpcError, match=r"cannot use self\.") as raised:
         DeskStub(ServiceTester(Helped).channel()).Other(use)
     assert raised.value.code() == grpc.StatusCode.UNKNOWN
+
+
+def test_the_log_names_a_forgotten_mark(caplog):
+    forgetful = subclass(Drop=lambda self, request, context: context.channel)
+    with pytest.raises(grpc.RpcError, match=r"context\.channel"):
+        DeskStub(ServiceTester(forgetful).channel()).Drop(Slip())
+    assert "@not_replicated" in caplog.text
