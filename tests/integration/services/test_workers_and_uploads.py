@@ -98,7 +98,7 @@ def test_every_job_finishes_once_and_every_upload_is_whole(new_cluster, tmp_path
     with ExitStack() as stack:
         channels = [stack.enter_context(grpc.insecure_channel(each.endpoint, OPTIONS)) for each in cluster]
         channel = FailoverChannel(channels)
-        monkeypatch.setitem(sys.modules, "members", SimpleNamespace(channel=channel))
+        monkeypatch.setitem(sys.modules, "connection", SimpleNamespace(channel=channel))
         worker = runpy.run_path(str(tmp_path / "worker.py"))
         jobs, Job = worker["jobs"], worker["Job"]
         files, messages = import_module("files_pb2_grpc").FilesStub(channel), import_module("files_pb2")
