@@ -19,6 +19,7 @@ from paxos_rsm import Client, Server, ServerConfig, errors
 from paxos_rsm.api.embedded_client import EmbeddedClient
 from paxos_rsm.grpcio import FailoverChannel, ServiceChannel, caller_of
 from paxos_rsm.testing import PortHolder, ServiceTester
+from paxos_rsm.wire.server_call import ServerCall
 from tests.integration.services.bank import CHANNEL_OPTIONS
 from tests.integration.services.fronts import front
 from tests.integration.waiting import TIMEOUT_S, eventually
@@ -376,6 +377,9 @@ def test_calls_beyond_a_limit_of_threads_are_refused(member, script, monkeypatch
 
 
 def test_ended_calls_are_freed_without_the_garbage_collector(member, script):
+    def calls_in_memory():
+        return any(type(each) is ServerCall and each.path.endswith("/Down") for each in gc.get_objects())
+
     contexts = []
 
     @script
@@ -386,6 +390,7 @@ def test_ended_calls_are_freed_without_the_garbage_collector(member, script):
             Slip(text="x" * request.number or "wrong")
         )
 
+    gc.collect()
     gc.disable()
     try:
         for request in Slip(text="abort"), Slip(text="large", number=5_000_000):
@@ -393,6 +398,7 @@ def test_ended_calls_are_freed_without_the_garbage_collector(member, script):
         next(stream := member.stub.Down(Slip(text="wait")))
         stream.cancel()
         eventually(lambda: not any(each() for each in contexts), "freed contexts")
+        eventually(lambda: not calls_in_memory(), "freed calls")
     finally:
         gc.enable()
 
