@@ -78,6 +78,7 @@ NOT_FROM_OUTSIDE = {
     "server.bootstrap.machine_code:_read_record": "reads the same file",
     "servicer.channel:ForwardedCall._receive": "parses responses that the server has encoded, as a stub does",
     "servicer.compatibility:_requires_utf8": "parses a constant",
+    "servicer.unreplicated:_parsed": "only calls protobuf, and refuses the call after any decoding error",
     "servicer.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
     "servicer.terms:Terms.__init__": "reads what a member has logged; an error stops the server",
     "api.admin.reflection:_v1alpha_pool": "reads our own descriptors",

@@ -197,6 +197,12 @@ def test_an_empty_key_and_the_first_response_end_the_derivation(desk, script):
     assert keys == ["", "k /desk.Desk/Down 1", None, "", None]
 
 
+def test_a_request_that_does_not_parse_is_refused(member, script):
+    script(lambda requests, *_: [*requests][-1])
+    assert status_of(member.channel.unary_unary("/desk.Desk/One"), b"\xff") == "INVALID_ARGUMENT"
+    assert status_of(member.channel.stream_unary("/desk.Desk/Up"), iter([b"", b"\xff"])) == "INVALID_ARGUMENT"
+
+
 def test_failures(desk, script, caplog):
     script(lambda *_: {}["secret"])
     error = error_of(desk.stub.One, Slip())
