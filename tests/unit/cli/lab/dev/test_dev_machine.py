@@ -7,6 +7,7 @@ import threading
 import time
 from bdb import BdbQuit
 from functools import partial
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -17,7 +18,7 @@ from paxos_rsm.cli.lab.dev.machine import DevMachine
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.grpcio import ServiceMachine, new_uuid, no_side_effects
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
-from paxos_rsm.servicer.calls import encode_call
+from paxos_rsm.servicer.calls import decode_result, encode_call
 from tests.support.protos import compiled
 
 PROTO = """
@@ -268,3 +269,23 @@ def test_quitting_the_debugger_is_not_blamed_on_the_code(start, printed):
 
     book(start(edited(Book=quit_after_a_change)), 1)
     assert printed().splitlines()[1:] == ["    self.guests['1']: missing -> ''"]
+
+
+def test_the_caller_learns_the_exception(start):
+    dev = start(edited(Book=lambda *_: {}[9], Look=no_side_effects(lambda *_: {}[8])))
+    details = [decode_result(each).details for each in (book(dev, 1), ask(dev))]
+    assert details == ["the method raised KeyError(9)", "the method raised KeyError(8)"]
+
+
+def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_changes(start, monkeypatch):
+    runs, now = [], [100]
+    monkeypatch.setattr("paxos_rsm.cli.lab.dev.machine.time", SimpleNamespace(monotonic=lambda: now[0]))
+
+    def wait():
+        now[0] += 10
+
+    dev = start(edited(Look=no_side_effects(lambda *_: wait() or runs.append(1) or Room(number=len(runs)))))
+    for count, step in enumerate((wait, lambda: book(dev, 1), wait), 1):
+        assert ask(dev) == ask(dev)
+        assert len(runs) == count
+        step()
