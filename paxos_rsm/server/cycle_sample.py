@@ -11,6 +11,8 @@ REFERENCES_MAX = 50_000
 """References that one search follows."""
 SHARE_MIN = 200
 """References that the search spends on one part of a wide object, so that it gets to the end of small parts."""
+FEW_PARTS, EXTRA_OBJECTS_MAX = 10, 10_000
+"""An object with few parts may exceed its share, so that one attribute hides no other, up to a total of objects."""
 END_ITEMS = 25
 """Items in the sample of each end of a long container."""
 DEPTH_MAX = 30
@@ -33,7 +35,8 @@ def has_cycles(machine: object) -> bool:
         if len(path) < DEPTH_MAX and type(owner) not in (FunctionType, MethodType):
             parts = [each for each in parts if gc.is_tracked(each)]
             for at, part in enumerate(parts):
-                if spent < budget and id(part) not in seen and not issubclass(type(part), type | ModuleType):
+                may_go_on = spent < budget or (len(parts) <= FEW_PARTS and len(seen) < EXTRA_OBJECTS_MAX)
+                if may_go_on and id(part) not in seen and not issubclass(type(part), type | ModuleType):
                     spent += visit(part, max((budget - spent) // (len(parts) - at), SHARE_MIN))
         path.remove(id(owner))
         return spent

@@ -69,6 +69,10 @@ CYCLIC = {
     "nested": lambda: defaultdict(list, {number: [{"orders": [Order()]}] for number in range(COUNT)}),
     "after an archive": lambda: [*map(str, range(COUNT)), *orders()],
     "after a wide table": lambda: ([[[[]] * 60 for _ in range(60)] for _ in range(60)], orders()),
+    "after a history": lambda: [
+        {number: {"history": [[[]] for _ in range(40)], "order": Order()} for number in range(10)}
+        for _ in range(100)
+    ],
     "indexed twice": indexed_twice,
     "method": lambda: orders(lambda order: order.close),
     "partial": lambda: orders(lambda order: partial(Order.close, order)),
@@ -109,5 +113,6 @@ def test_the_work_is_bounded(monkeypatch):
     sizes = []
     monkeypatch.setattr(cycle_sample, "_parts_of", parts_of)
     monkeypatch.setattr(cycle_sample, "REFERENCES_MAX", 1000)
+    monkeypatch.setattr(cycle_sample, "EXTRA_OBJECTS_MAX", 200)
     has_cycles([[0] * 100_000, [[[[] for _ in range(20)] for _ in range(20)] for _ in range(20)]])
     assert 500 <= sum(sizes) + len(sizes) < 2000
