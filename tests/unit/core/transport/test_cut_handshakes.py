@@ -59,10 +59,11 @@ async def test_the_listening_side_warns_only_of_peers_that_keep_leaving(monkeypa
     monkeypatch.setattr(peer_port, "asyncio", Mock(get_running_loop=lambda: loop))
     peer_port.peer_server({}, [f"https://{N1}:1"], PeerTls(Mock()), QUICK, log)
     refused = server.add_port.call_args.args[1].on_refused
-    for pause_s in [peer_port.RETRIES_S + 1] * 10 + [1] * (QUIET_HANDSHAKES - 1):
+    for pause_s in [peer_port.RETRIES_S + 1] * 10 + [0.001] * 20 + [1] * (QUIET_HANDSHAKES - 1):
         loop.time.return_value += pause_s
         refused(N1, LEFT)
     assert log.say.call_count == 0
     refused(N1, "its certificate has expired")
+    loop.time.return_value += 1
     refused(N1, LEFT)
     assert log.say.call_count == 2
