@@ -33,6 +33,9 @@ RENEWALS_PER_TTL = 3
 def lease() -> None:
     """Create, renew and revoke leases. When a lease expires, its keys are deleted.
 
+    Every command reads a lease ID as hexadecimal, but -w json and -w fields print it in decimal unless you add --hex.
+    A long decimal number gets a warning. A short one, as from --id, cannot be told from a hexadecimal one.
+
     Examples:
       paxos-rsm lease grant 60                        prints the lease ID, in hexadecimal
       paxos-rsm put worker/7 up --lease 001d77aa9e38260f

@@ -106,7 +106,7 @@ def test_invalid_usage(start):
     "line",
     [
         "a reload.sh",
-        "/a ./reload.sh",
+        "/a ./missing.sh",
         "a sh reload.sh",
         "a sh -c true",
         "a 'sh reload.sh'",
