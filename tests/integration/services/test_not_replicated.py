@@ -177,6 +177,19 @@ def test_a_methods_own_failure_forbids_retries_of_a_keyed_call(desk, script):
     assert (trailers(), trailers(metadata=KEY)) == ([], [("grpc-retry-pushback-ms", "-1")])
 
 
+def test_a_refusal_of_the_method_does_not_deny_an_earlier_attempt(member, script):
+    @script
+    def _(request, context, own):
+        if member.machine.texts:
+            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the provider is busy")
+        own.Put(request)
+        context.abort(grpc.StatusCode.UNAVAILABLE, "not executed: no leader")
+
+    error = error_of(DeskStub(FailoverChannel([member.channel])).One, Slip(text="once"))
+    assert (error.code(), member.machine.texts) == (grpc.StatusCode.UNAVAILABLE, ["once"])
+    assert "earlier attempt" in error.details()
+
+
 def test_a_full_table_of_keys_is_a_plain_refusal_of_the_first_command(script):
     desk = DeskStub(ServiceTester(type("Small", (Desk,), {"idempotency_bytes": 1})).channel())
     script(lambda request, _, own: own.Put(request))
