@@ -71,6 +71,8 @@ def test_a_command_runs_once_through_a_pause_a_loop_and_a_crash(folder):
 
         dev.type("")
         dev.until("self.total = 21")
+        dev.type("sum")
+        dev.until("nothing in the state contains sum")
         assert [dev.output().count(each) for each in ("printed 1\n", "DEBUG total: logged 1\n")] == [1, 1]
     assert dev.process.returncode == 0
 

@@ -7,6 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.field_mask_pb2 import FieldMask
 
 from paxos_rsm._proto.servicer_pb2 import ServiceCall
 from paxos_rsm.util.attributes import TooLarge, first_differences, state_of
@@ -44,10 +46,12 @@ def compared(old, new):
         ({*range(99)}, {*range(100)}, ["self.a[99]: missing -> 99"]),
         (defaultdict(int), {}, ["self.a: defaultdict() -> {}"]),
         (ServiceCall(path="a  b"), ServiceCall(path="a b"), ["self.a.path: 'a  b' -> 'a b'"]),
+        (None, FieldMask(paths=["k"]), ["self.a: None -> FieldMask(paths=['k'])"]),
+        (Duration(seconds=1), Duration(), ["self.a.seconds: 1 -> 0"]),
         (
-            None,
-            ServiceCall(metadata=[{"key": "k"}]),
-            ["self.a: None -> ServiceCall(metadata=[Header(key='k')])"],
+            ServiceCall(),
+            ServiceCall(metadata=[{}]),
+            ["self.a.metadata[0]: missing -> Header(key='', value=b'')"],
         ),
         (FieldDescriptorProto(), FieldDescriptorProto(type=8), ["self.a.type: missing -> 'TYPE_BOOL'"]),
         (Unreadable(), 1, ["self.a: ? -> 1"]),

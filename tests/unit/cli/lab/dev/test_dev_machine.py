@@ -289,3 +289,20 @@ def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_
         assert ask(dev) == ask(dev)
         assert len(runs) == count
         step()
+
+
+@pytest.mark.parametrize(
+    ("typed", "lines"),
+    [
+        ("", ["self.rooms = {'a7': Room(number=0, guest='Zoé'), 'b': [5]}", "self.total = 5"]),
+        ("total\r", ["self.total = 5"]),
+        ('self.rooms["a7"]', ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
+        ("rooms[a7].number", ["self.rooms['a7'].number = 0"]),
+        (" zoé", ["self.rooms['a7'].guest = 'Zoé'"]),
+        ("5", ["self.rooms['b'][0] = 5", "self.total = 5"]),
+        ("Bob", ["nothing in the state contains Bob"]),
+    ],
+)
+def test_typed_text_selects_parts_of_the_state(printed, typed, lines):
+    terminal.say_state(SimpleNamespace(rooms={"a7": Room(guest="Zoé"), "b": [5]}, total=5), typed)
+    assert printed().splitlines() == lines
