@@ -281,10 +281,10 @@ def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_
     runs, now = [], [100]
     monkeypatch.setattr("paxos_rsm.cli.lab.dev.machine.time", SimpleNamespace(monotonic=lambda: now[0]))
 
-    def wait():
-        now[0] += 10
+    def wait(seconds=10):
+        now[0] += seconds
 
-    dev = start(edited(Look=no_side_effects(lambda *_: wait() or runs.append(1) or Room(number=len(runs)))))
+    dev = start(edited(Look=no_side_effects(lambda *_: wait(1) or runs.append(1) or Room(number=len(runs)))))
     for count, step in enumerate((wait, lambda: book(dev, 1), wait), 1):
         assert ask(dev) == ask(dev)
         assert len(runs) == count
@@ -296,10 +296,13 @@ def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_
     [
         ("", ["self.rooms = {'a7': Room(number=0, guest='Zoé'), 'b': [5]}", "self.total = 5"]),
         ("total\r", ["self.total = 5"]),
-        ('self.rooms["a7"]', ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
+        ('self.rooms["a7"]', ["self.rooms[\"a7\"] = Room(number=0, guest='Zoé')"]),
+        ("len(self.rooms)", ["len(self.rooms) = 2"]),
+        ("self.rooms[1]", ["self.rooms[1] = KeyError: 1"]),
+        ("number=0", ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
         ("rooms[a7].number", ["self.rooms['a7'].number = 0"]),
-        (" zoé", ["self.rooms['a7'].guest = 'Zoé'"]),
-        ("5", ["self.rooms['b'][0] = 5", "self.total = 5"]),
+        (" zoé", ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
+        ("5", ["self.rooms['b'] = [5]", "self.total = 5"]),
         ("Bob", ["nothing in the state contains Bob"]),
     ],
 )
