@@ -73,6 +73,8 @@ def test_a_command_runs_once_through_a_pause_a_loop_and_a_crash(folder):
         dev.until("self.total = 21")
         dev.type("sum")
         dev.until("nothing in the state contains sum")
+        state = folder / ".paxos-rsm-dev/total.Total/state.txt"
+        eventually(lambda: state.exists() and "self.total = 21" in state.read_text(), "the state in its file")
         assert [dev.output().count(each) for each in ("printed 1\n", "DEBUG total: logged 1\n")] == [1, 1]
     assert dev.process.returncode == 0
 

@@ -303,9 +303,22 @@ def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_
         ("rooms[a7].number", ["self.rooms['a7'].number = 0"]),
         (" zoé", ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
         ("5", ["self.rooms['b'] = [5]", "self.total = 5"]),
-        ("Bob", ["nothing in the state contains Bob"]),
+        ("Bob", [f"nothing in the state contains Bob. {terminal.HINT}"]),
     ],
 )
 def test_typed_text_selects_parts_of_the_state(printed, typed, lines):
     terminal.say_state(SimpleNamespace(rooms={"a7": Room(guest="Zoé"), "b": [5]}, total=5), typed)
     assert printed().splitlines() == lines
+
+
+def test_the_file_of_the_state_follows_the_commands(start, tmp_path, monkeypatch):
+    dev, path = start(), tmp_path / "state.txt"
+    dev.checks.save_state(path)
+    assert path.read_text("utf-8") == "self.guests = {}\n"
+    book(dev, 1, number=4, guest="Zoé\n")
+    dev.checks.save_state(path)
+    assert path.read_text("utf-8") == "self.guests = {'4': 'Zoé\\n'}\n"
+    monkeypatch.setattr(checks, "VALUES_MAX", 3)
+    book(dev, 2, number=5)
+    dev.checks.save_state(path)
+    assert "more than" in path.read_text("utf-8")
