@@ -322,3 +322,12 @@ def test_the_file_of_the_state_follows_the_commands(start, tmp_path, monkeypatch
     book(dev, 2, number=5)
     dev.checks.save_state(path)
     assert "more than" in path.read_text("utf-8")
+
+
+def test_the_history_lists_each_command_with_its_answer_on_the_current_code(start, tmp_path):
+    dev, history = start(edited(Book=lambda *_: Room(number=1))), tmp_path / "calls.txt"
+    dev.time_out([Timeout(CLOCK, 1234)], Position(1, 0))
+    book(dev, 1, guest="Zoé")
+    assert history.read_text("utf-8") == 'dev_test.Rooms/Book {guest: "Zoé"} -> {number: 1}\n'
+    start(edited(Book=lambda *_: Room(number=2)))
+    assert history.read_text("utf-8") == 'dev_test.Rooms/Book {guest: "Zoé"} -> {number: 2}\n'
