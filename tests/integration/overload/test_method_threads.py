@@ -48,9 +48,12 @@ def test_open_calls_unread_streams_and_uploads_leave_the_leader_alone(
             return DeskStub(stack.enter_context(grpc.insecure_channel(leader.endpoint, options)))
 
         desk = connect()
-        streams = [connect().Down(Slip(number=CHUNK_BYTES)) for _ in range(UNREAD)]
+        streams, failures = [], []
+        for _ in range(UNREAD):  # the member may reset these later, to stay within its memory for clients
+            streams.append(connect().Down(Slip(number=CHUNK_BYTES)))
+            failures.append(failure_of(next, streams[-1]))
         streams += [desk.Both(iter(())) for _ in range(OPEN)]
-        failures = [failure_of(next, each) for each in streams]
+        failures += [failure_of(next, each) for each in streams[UNREAD:]]
         uploads = [connect().Up.future(iter([chunk] * CHUNKS)) for _ in range(UPLOADS)]
         whole = sum(not each.exception() and each.result().number == CHUNKS * CHUNK_BYTES for each in uploads)
         assert set(failures) == ({None} if all_fit else {None, REFUSED})
