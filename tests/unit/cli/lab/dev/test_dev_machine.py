@@ -331,3 +331,11 @@ def test_the_history_lists_each_command_with_its_answer_on_the_current_code(star
     assert history.read_text("utf-8") == 'dev_test.Rooms/Book {guest: "Zoé"} -> {number: 1}\n'
     start(edited(Book=lambda *_: Room(number=2)))
     assert history.read_text("utf-8") == 'dev_test.Rooms/Book {guest: "Zoé"} -> {number: 2}\n'
+
+
+def test_the_first_exception_of_a_replay_has_its_traceback_after_other_differences(start, printed):
+    dev = start()
+    for slot, number in enumerate((1, 0, 0), 1):
+        book(dev, slot, number=number)
+    start(edited(Book=lambda _, request, __: Room(number=1 // request.number)))
+    assert printed().count("Traceback") == 1
