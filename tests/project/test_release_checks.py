@@ -30,6 +30,12 @@ def no_pyenv(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", os.pathsep.join(each for each in os.get_exec_path() if "pyenv" not in each))
 
 
+@pytest.fixture(autouse=True)
+def own_temporary_folder(monkeypatch, tmp_path_factory):
+    """An inner pytest would otherwise delete what earlier runs have left, which can take minutes."""
+    monkeypatch.setenv("TMPDIR", str(tmp_path_factory.mktemp("inner")))
+
+
 def piece(name, command="true", **options):
     """Returns a piece that logs its name and seed in a file that git ignores."""
     return Piece(name, f"echo {name} $SEED >>build/ran; {command}", **options)
