@@ -100,7 +100,7 @@ def _float(value: str | float, kind: int) -> str | float:
 
 
 def exact_duration(value: Any) -> str:
-    """Returns a Duration without an exponent, which protobuf would apply only to the fraction. Raises ValueError."""
+    """Rewrites a Duration in plain decimals, because protobuf reads ``2.5e-05s`` as 2 s. Raises ValueError."""
     with suppress(ArithmeticError):
         if (
             type(value) is str
