@@ -7,7 +7,8 @@ from importlib import import_module
 PACKAGES = "api", "core.replica", "objects.hosting", "server", "servicer"
 RELEASED = (
     "api.differences",
-    "server.service_manager",
+    *(f"server.{name}" for name in ("app", "assembly", "service_manager")),
+    *(f"servicer.{name}" for name in ("child_dump", "hosting", "json_messages", "unreplicated")),
     *(f"services.{name}" for name in ("health", "own_sessions", "queries", "rpc", "waiting_queries")),
     *(f"services.servicer.{name}" for name in ("calls", "machine", "port", "receipts", "terms")),
     *(f"server.objects.{name}" for name in ("contained", "worker")),
