@@ -36,7 +36,7 @@ class LatencyObserver(Protocol):
 
 
 class CallCounter(Protocol):
-    """Counts the calls of a user's gRPC service by method. See ``servicer/counts.py``."""
+    """Counts the calls of a user's gRPC service by method. See ``servicer/port/counts.py``."""
 
     methods: Mapping[str, RpcMethod]
 

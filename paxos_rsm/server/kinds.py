@@ -17,7 +17,7 @@ def hosting_of(machine: StateMachine) -> Hosting:
             else ObjectHosting(machine)
         )
     if is_service(type(machine)):
-        from paxos_rsm.servicer.hosting import ServiceHosting
+        from paxos_rsm.servicer.port.hosting import ServiceHosting
 
         return ServiceHosting(machine)
     return StoreHosting(machine) if isinstance(machine, KeyValueMachine) else Hosting(machine)

@@ -15,8 +15,8 @@ from paxos_rsm.core.paxos.types import Batch, split_frames
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.lab.sim.simulation import Simulation
-from paxos_rsm.servicer.calls import encode_call
-from paxos_rsm.testing.simulated_machine import Subject
+from paxos_rsm.servicer.messages.calls import encode_call
+from paxos_rsm.testing.simulating.simulated_machine import Subject
 from tests.support.till import ADD, GET, Entry, Till
 
 KINDS = CORRECT, ALWAYS, ONCE = "correct", "one member runs other code", "one command runs otherwise"

@@ -37,12 +37,15 @@ ALLOWED = {
     # The command line
     "cli/jobs/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),
     "cli/jobs/windows_job.py": (CTYPES, "Python has no wrapper for job objects"),
-    "cli/lab/dev/stalls.py": (FRAMES, "names the line at which a call hangs; only in `dev`"),
+    "dev/stalls.py": (FRAMES, "names the line at which a call hangs; only in `dev`"),
     "cli/lab/forked_server.py": (CTYPES, "starts the disk shim in a forked test server"),
     # Servers
     "machines/slices.py": (FINALIZER, "releases the view of an abandoned snapshot"),
     "server/signals.py": (FRAMES, "prints where each task waits, on request"),
-    "servicer/child_dump.py": (CTYPES, "prctl ends the child with its member; some builds lack memfd_create"),
+    "servicer/machine/child_dump.py": (
+        CTYPES,
+        "prctl ends the child with its member; some builds lack memfd_create",
+    ),
     "util/os/accounts.py": (CTYPES, "Python has no wrapper for capset"),
     "util/os/heap.py": (
         CTYPES,

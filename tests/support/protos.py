@@ -44,7 +44,8 @@ def release(proto, code, **attributes):
 
     Each proto has a separate pool, so that one process can run several versions.
     """
-    from paxos_rsm.servicer.schema import schema_of  # servers of 0.9.0 import this module, and lack that one
+    # Servers of earlier releases import this module, and lack that one.
+    from paxos_rsm.servicer.messages.schema import schema_of
 
     pool, module = _in_new_pool(proto)
     cls = type("Echo", (code, ServiceMachine, module.EchoServicer), attributes)

@@ -37,6 +37,7 @@ EXPECTED_SKIPS = re.compile(
     r"|: RangeStream needs etcd 3\.7"  # a comparison with a release that Debian lacks
     r"|test_cpython_protocols\.py"  # conda-forge's Python lacks CPython's tests; `slow` still demands them
     r"|: no seed is pinned"
+    r"|: each version of Python has its own bytecode"  # `test` runs it on 3.11
 )
 
 Report = Callable[[Piece, Result, str], None]

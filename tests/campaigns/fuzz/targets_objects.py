@@ -21,7 +21,7 @@ from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.testing.drawn_calls import DrawnCalls
+from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls
 from tests.campaigns.fuzz.target import Answered, Target, require
 from tests.campaigns.fuzz.targets_snapshots import _chunks
 from tests.unit.objects.rounds import OldDrawnCalls, effects_of, with_effects

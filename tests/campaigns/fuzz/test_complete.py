@@ -41,6 +41,7 @@ MAY_DECODE = re.compile(rf"def (?:{NAMED_SO.pattern})\b|\.(?:{'|'.join(OPENS_BYT
 """Finds the modules that are worth parsing."""
 
 LEFT_OUT = {
+    "dev": "reads the journal that it has written itself",
     "_proto": "generated",
     "checker": "reads the histories of tests",
     "cli": "reads what the same command wrote, or its own children; what a user types has other targets",
@@ -76,11 +77,11 @@ NOT_FROM_OUTSIDE = {
     "etcd.gateway.gateway_lines:_value_of": "reads the same responses",
     "server.bootstrap.machine_code:MachineCode.check": "reads its own file, which has a checksum",
     "server.bootstrap.machine_code:_read_record": "reads the same file",
-    "servicer.channel:ForwardedCall._receive": "parses responses that the server has encoded, as a stub does",
-    "servicer.compatibility:_requires_utf8": "parses a constant",
-    "servicer.unreplicated:_parsed": "only calls protobuf, and refuses the call after any decoding error",
-    "servicer.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
-    "servicer.terms:Terms.__init__": "reads what a member has logged; an error stops the server",
+    "servicer.callers.channel:ForwardedCall._receive": "parses responses that the server has encoded, as a stub does",
+    "servicer.messages.compatibility:_requires_utf8": "parses a constant",
+    "servicer.unreplicated.run:_parsed": "only calls protobuf, and refuses the call after any decoding error",
+    "servicer.messages.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
+    "servicer.machine.terms:Terms.__init__": "reads what a member has logged; an error stops the server",
     "api.admin.reflection:_v1alpha_pool": "reads our own descriptors",
     "objects.hosting.contained:_receive": "reads its own child, over a private socket pair",
     "objects.hosting.contained:_forward": "reads the same child, and drops a record after any error",

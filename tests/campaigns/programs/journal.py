@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.servicer.calls import IDEMPOTENCY_KEY
-from paxos_rsm.servicer.channel import ServiceError
+from paxos_rsm.servicer.callers.channel import ServiceError
+from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 from tests.campaigns.programs.journal_operator import SERVICE_PORT, JournalOperator

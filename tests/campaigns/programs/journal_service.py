@@ -5,7 +5,7 @@ from bisect import insort
 from importlib import import_module
 
 from paxos_rsm.grpcio import ServiceMachine, no_side_effects
-from paxos_rsm.servicer.streams import FULL_STEPS
+from paxos_rsm.servicer.machine.streams import FULL_STEPS
 from tests.support.protos import compiled
 
 PROTO = """

@@ -25,7 +25,7 @@ UNNEEDED = {
     "paxos_rsm.core.datadir.restore",
     "paxos_rsm.core.datadir.verify",
     "paxos_rsm._proto.servicer_pb2",
-    "paxos_rsm.servicer.schema",
+    "paxos_rsm.servicer.messages.schema",
     "paxos_rsm.testing",
     "rich.console",
 }

@@ -385,13 +385,13 @@ def test_calls_beyond_a_limit_of_threads_are_refused(member, script, monkeypatch
     next(first := member.stub.Down(Slip()))
     with monkeypatch.context() as patch:
         if limit == "of the method":
-            patch.setattr("paxos_rsm.servicer.method_threads.THREADS_MAX", 1)
+            patch.setattr("paxos_rsm.servicer.unreplicated.threads.THREADS_MAX", 1)
         else:
-            patch.setattr("paxos_rsm.servicer.method_threads.HEADROOM_BYTES", 1 << 60)
+            patch.setattr("paxos_rsm.servicer.unreplicated.threads.HEADROOM_BYTES", 1 << 60)
         error = error_of(next, member.stub.Down(Slip()))
         assert (error.code().name, error.details()[:12]) == ("RESOURCE_EXHAUSTED", "not executed")
     first.cancel()
-    monkeypatch.setattr("paxos_rsm.servicer.method_threads.THREADS_MAX", 1)
+    monkeypatch.setattr("paxos_rsm.servicer.unreplicated.threads.THREADS_MAX", 1)
     eventually(lambda: status_of(next, member.stub.Down(Slip())) == "OK", "free thread")
 
 
@@ -455,7 +455,7 @@ def test_a_failover_channel_does_not_repeat_a_slow_method(member, script, monkey
             stub = DeskStub(FailoverChannel([channel]))
             return [await stub.One(Slip()), await stub.One(Slip())]
 
-    monkeypatch.setattr("paxos_rsm.servicer.failover.FIRST_ATTEMPT_S", 20)
+    monkeypatch.setattr("paxos_rsm.servicer.callers.failover.FIRST_ATTEMPT_S", 20)
     stub = DeskStub(FailoverChannel([member.channel]))
     responses = asyncio.run(call_twice()) if kind == "aio" else [stub.One(Slip()), stub.One(Slip())]
     assert [each.number for each in responses] == [1, 2]

@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from paxos_rsm.grpcio import ServiceChannel, add_service_to_server
-from paxos_rsm.servicer.schema import schema_of
+from paxos_rsm.servicer.messages.schema import schema_of
 from tests.stage import simulated, staged
 from tests.support.till import ADD, Entry, Till, stubs
 
@@ -17,7 +17,9 @@ pytestmark = simulated
 
 @pytest.fixture
 async def stage(simulated_loop, monkeypatch):
-    monkeypatch.setattr("paxos_rsm.servicer.channel.time", SimpleNamespace(monotonic=simulated_loop.time))
+    monkeypatch.setattr(
+        "paxos_rsm.servicer.callers.channel.time", SimpleNamespace(monotonic=simulated_loop.time)
+    )
     async with staged(Till()) as each:
         yield each
 

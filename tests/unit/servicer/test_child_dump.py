@@ -13,14 +13,14 @@ from types import SimpleNamespace
 import pytest
 
 from paxos_rsm.machines.slices import SLICE_BYTES, SnapshotAbandoned
-from paxos_rsm.servicer.machine import member_of
+from paxos_rsm.servicer.machine.service_machine import local_state_of
 from paxos_rsm.util.os.resources import descriptors
 from tests.support.till import Till, add, noticed, restored
 
 if sys.platform != "linux":
     pytest.skip("only Linux dumps in a child", allow_module_level=True)
 
-from paxos_rsm.servicer import child_dump
+from paxos_rsm.servicer.machine import child_dump
 
 pytestmark = pytest.mark.filterwarnings("error")
 
@@ -61,7 +61,7 @@ def test_a_snapshot_has_the_bytes_of_its_time_and_a_digest_needs_no_child(childr
     till = noticed(Till())
     add(till, 5, key="k")
     before, digest = b"".join(till.snapshot()), till.digest()
-    member_of(till).dump_elsewhere = child_dump.ChildDumps().start
+    local_state_of(till).dump_elsewhere = child_dump.ChildDumps().start
     slices = till.snapshot()
     assert till.digest() == digest
     add(till, 7, key="later")

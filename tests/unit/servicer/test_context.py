@@ -8,7 +8,7 @@ from grpc import StatusCode
 
 from paxos_rsm.grpcio import caller_of, new_uuid
 from paxos_rsm.machines.base import Position
-from paxos_rsm.servicer.calls import (
+from paxos_rsm.servicer.messages.calls import (
     decode_result,
     encode_call,
     logged_keys,

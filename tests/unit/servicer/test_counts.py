@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.wire import SESSION_METHOD, submit_message
 from paxos_rsm.grpcio import ServiceChannel, no_side_effects
-from paxos_rsm.servicer.calls import encode_call
+from paxos_rsm.servicer.messages.calls import encode_call
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import settle, simulated, staged, staged_cluster
 from tests.support.till import ADD, Entry, Till, call_of, stubs

@@ -9,8 +9,9 @@ import grpc
 import pytest
 
 from paxos_rsm.grpcio import FailoverChannel, ServiceChannel
-from paxos_rsm.servicer import calls, failover
-from paxos_rsm.servicer.channel import rpc_error
+from paxos_rsm.servicer.callers import failover
+from paxos_rsm.servicer.callers.channel import rpc_error
+from paxos_rsm.servicer.messages import calls
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from tests.support.till import ADD, Entry, call_of, stubs
 
@@ -279,7 +280,7 @@ def test_each_channel_names_the_other(members):
             "k",
             ["5"],
         ),
-        (calls.NO_TERMS, "k", []),
+        (calls.STARTING, "k", []),
         (calls.FULL, "k", []),
     ],
 )

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from google.protobuf import json_format
 
-from paxos_rsm.servicer.json_messages import request_from_json, response_as_json
+from paxos_rsm.servicer.messages.json_messages import request_from_json, response_as_json
 from tests.support.parcels import Parcel, drawn_parcel
 
 ANY = "type.googleapis.com/parcels.Parcel"

@@ -8,8 +8,8 @@ from importlib import import_module
 import pytest
 from google.protobuf import json_format
 
-from paxos_rsm.servicer import json_messages
-from paxos_rsm.servicer.json_messages import request_from_json
+from paxos_rsm.servicer.messages import json_messages
+from paxos_rsm.servicer.messages.json_messages import request_from_json
 from tests.support.protos import compiled
 
 compiled(

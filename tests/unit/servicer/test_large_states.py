@@ -15,8 +15,8 @@ from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.machines.failures import describe_failure
 from paxos_rsm.machines.slices import Slices, SnapshotAbandoned
 from paxos_rsm.server.monitoring.problems import problems_of
-from paxos_rsm.servicer.machine import LENGTH_BYTES, MAGIC, member_of
-from paxos_rsm.servicer.receipts import BATCH_BYTES_MAX, Receipts
+from paxos_rsm.servicer.machine.receipts import BATCH_BYTES_MAX, Receipts
+from paxos_rsm.servicer.machine.service_machine import LENGTH_BYTES, MAGIC, local_state_of
 from tests.stage import simulated, staged, until
 from tests.support.till import ADD, AT, Entry, Till, call_of, noticed, restored, stubs
 
@@ -70,7 +70,7 @@ class Elsewhere:
 
     def __init__(self, machine, *, fails):
         self.fails, self.may_end, self.dump = fails, threading.Event(), None
-        member_of(machine).dump_elsewhere = self._start
+        local_state_of(machine).dump_elsewhere = self._start
 
     def _start(self, dump):
         if self.dump is not None:
@@ -160,7 +160,7 @@ async def test_an_embedded_server_does_not_fork_and_only_an_own_digest_is_compar
 def test_a_channel_does_not_load_the_server():
     code = "import sys; from paxos_rsm.grpcio import ServiceChannel; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert "paxos_rsm.servicer.channel" in loaded
+    assert "paxos_rsm.servicer.callers.channel" in loaded
     assert not [
         each for each in loaded if each.startswith(("paxos_rsm.core", "paxos_rsm.api", "paxos_rsm.server"))
     ]

@@ -10,7 +10,7 @@ from grpc import StatusCode
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine, no_side_effects, servicer_pb2
 from paxos_rsm.machines.base import CLOCK, VERSION, ClockStateMachine, NewForm, Timeout
-from paxos_rsm.servicer.calls import encode_call
+from paxos_rsm.servicer.messages.calls import encode_call
 from paxos_rsm.util.varint import length_delimited
 from tests.support.till import (
     ADD,

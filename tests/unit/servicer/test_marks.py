@@ -6,8 +6,8 @@ import grpc
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine, not_replicated, private
-from paxos_rsm.servicer.schema import schema_of
-from paxos_rsm.servicer.terms import decode_terms
+from paxos_rsm.servicer.machine.terms import decode_terms
+from paxos_rsm.servicer.messages.schema import schema_of
 from paxos_rsm.testing import ServiceTester
 from tests.support.desk import Desk, DeskStub, Slip
 from tests.support.till import logged_terms, noticed

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxos_rsm import errors
-from paxos_rsm.servicer.calls import IDEMPOTENCY_KEY, has_key, may_retry
+from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY, has_key, may_retry
 
 
 @pytest.mark.parametrize("is_keyed", [False, True])

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 from grpc import StatusCode
 
-from paxos_rsm.servicer.calls import NO_ANSWER, decode_result, encode_call
-from paxos_rsm.servicer.text import result_text
+from paxos_rsm.servicer.messages.calls import NO_ANSWER, decode_result, encode_call
+from paxos_rsm.servicer.messages.text import result_text
 from tests.support.feed import DRAIN, READ, UPLOAD, Feed, Post, listing
 from tests.support.till import AT, noticed, outcome, restored
 

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing.breach import ADVICE, Breach, short
-from paxos_rsm.testing.contract import Case, Contract, LoggedCommand, bad_input, fewest
+from paxos_rsm.testing.simulating.contract import Case, Contract, LoggedCommand, bad_input, fewest
 from tests.unit.testing import broken_machines as broken
 
 DRAWN = 120

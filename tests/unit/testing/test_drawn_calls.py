@@ -13,7 +13,7 @@ import pytest
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.testing import SimulationFailed, simulate
-from paxos_rsm.testing.drawn_calls import DrawnCalls
+from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls
 
 
 class Colour(enum.Enum):

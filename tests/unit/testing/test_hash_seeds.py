@@ -9,8 +9,8 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.another_day import OFFSET_S
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.contract import LoggedCommand
-from paxos_rsm.testing.hash_seeds import (
+from paxos_rsm.testing.simulating.contract import LoggedCommand
+from paxos_rsm.testing.simulating.hash_seeds import (
     ExecutedCommands,
     OtherProcess,
     Reference,

@@ -10,8 +10,8 @@ from examples.work_queue import WorkQueue
 from paxos_rsm.machines.base import Position, SimpleMachine, Timer
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.breach import Breach
-from paxos_rsm.testing.contract import Case, Contract, LoggedCommand
-from paxos_rsm.testing.hash_seeds import answers_of
+from paxos_rsm.testing.simulating.contract import Case, Contract, LoggedCommand
+from paxos_rsm.testing.simulating.hash_seeds import answers_of
 
 
 def draw(rnd):

@@ -11,7 +11,8 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from paxos_rsm._proto.servicer_pb2 import ServiceCall
-from paxos_rsm.util.attributes import TooLarge, first_differences, state_of
+from paxos_rsm.util.states.compare import first_differences
+from paxos_rsm.util.states.outline import TooLarge, state_of
 
 
 @dataclass(slots=True)

@@ -10,7 +10,7 @@ import pydantic
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.testing.drawn_calls import DrawnCalls
+from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls
 from tests.support.raised import raised
 from tests.unit.objects.machine.diary import begin_form, restarted
 from tests.unit.objects.places import AT, call, shape_of

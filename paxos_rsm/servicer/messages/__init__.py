@@ -1,0 +1,1 @@
+"""The methods of a service, and the encodings of its calls."""

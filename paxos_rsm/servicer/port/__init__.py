@@ -1,0 +1,1 @@
+"""Serves a service in a server, over gRPC and HTTP."""

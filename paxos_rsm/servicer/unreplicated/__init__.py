@@ -1,0 +1,1 @@
+"""Runs the methods with ``@not_replicated``, which stay outside the log."""

@@ -1,0 +1,1 @@
+"""Runs a service in the process of a test."""

@@ -1,0 +1,44 @@
+"""What ``paxos-rsm dev`` refuses before it starts a worker, and which files it watches."""
+
+import signal
+import socket
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from paxos_rsm.core.datadir.directory import lock_directory
+from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.dev import reloader
+from tests.unit.cli.helpers import refused
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+
+
+@pytest.mark.parametrize("name", ["stock", "stock.py", "stock.py:Stock", "../stock:Stock"])
+def test_a_name_must_be_a_module_and_a_class(name):
+    assert "stock:Stock for stock.py" in refused("dev", name)
+    assert not list(Path().iterdir())
+
+
+def test_fresh_deletes_nothing_if_the_port_or_the_data_is_in_use():
+    (directory := Path(".paxos-rsm-dev/a.B")).mkdir(parents=True)
+    (directory / "calls.jsonl").touch()
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        line = "dev", "a:B", "--fresh", f"--port={taken.getsockname()[1]}"
+        assert "--port" in refused(*line, code=1)
+        with closing(lock_directory(RealFiles(), str(directory))):
+            assert "another" in refused(*line, code=1)
+    assert (directory / "calls.jsonl").exists()
+
+
+def test_environments_and_hidden_files_are_not_watched():
+    watched = ["a.py", "deep/er/b.proto"]
+    for name in (*watched, "a.txt", ".#a.py", ".git/c.py", "env/pyvenv.cfg", "env/bin/d.py", "env/e.py"):
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).touch()
+    assert sorted(map(str, reloader._sources())) == watched
