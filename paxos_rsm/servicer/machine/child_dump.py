@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from paxos_rsm.machines.slices import SLICE_BYTES, Slices, SnapshotAbandoned
+from paxos_rsm.servicer.machine.local_state import Dumper
 from paxos_rsm.util.os.optional_calls import lower_priority
 from paxos_rsm.util.os.resources import descriptors
 
@@ -60,7 +61,7 @@ def _file_in_memory() -> int:
     return descriptor
 
 
-class ChildDumps:
+class ChildDumper(Dumper):
     """Starts the children of one server, until one of them fails."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from paxos_rsm.errors import ClientError, UnknownOutcome
 from paxos_rsm.servicer.callers.channel import ServiceError, rpc_error
 from paxos_rsm.servicer.callers.failover import NOT_EXECUTED
 from paxos_rsm.servicer.machine.context import ContextMisused, MethodEnded
-from paxos_rsm.servicer.machine.service_machine import RAISED
+from paxos_rsm.servicer.machine.dispatch import RAISED
 from paxos_rsm.servicer.messages import calls
 from paxos_rsm.servicer.messages.schema import UserMethod, wrong_message
 from paxos_rsm.servicer.unreplicated.context import CallContext, CallLink, WithoutState

@@ -61,7 +61,7 @@ def test_a_snapshot_has_the_bytes_of_its_time_and_a_digest_needs_no_child(childr
     till = noticed(Till())
     add(till, 5, key="k")
     before, digest = b"".join(till.snapshot()), till.digest()
-    local_state_of(till).dump_elsewhere = child_dump.ChildDumps().start
+    local_state_of(till).dumper = child_dump.ChildDumper()
     slices = till.snapshot()
     assert till.digest() == digest
     add(till, 7, key="later")
@@ -73,7 +73,7 @@ def test_a_snapshot_has_the_bytes_of_its_time_and_a_digest_needs_no_child(childr
 @pytest.mark.parametrize("size", [0, 1, SLICE_BYTES, 3 * SLICE_BYTES + 1])
 def test_a_dump_of_any_size(children, size):
     data = os.urandom(size)
-    assert b"".join(child_dump.ChildDumps().start(lambda: data)) == data
+    assert b"".join(child_dump.ChildDumper().start(lambda: data)) == data
 
 
 def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd):
@@ -87,7 +87,7 @@ def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd)
     thread = threading.Thread(target=(may_end := threading.Event()).wait)
     thread.start()
     try:
-        assert list(child_dump.ChildDumps().start(dump)) == [b"state"]
+        assert list(child_dump.ChildDumper().start(dump)) == [b"state"]
     finally:
         may_end.set()
         thread.join()
@@ -107,7 +107,7 @@ def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd)
     ],
 )
 def test_after_a_failure_the_member_dumps_by_itself(children, caplog, dump, word):
-    dumps = child_dump.ChildDumps()
+    dumps = child_dump.ChildDumper()
     with open(__file__, "rb") as file, pytest.raises(SnapshotAbandoned):
         list(slices := dumps.start(lambda: dump(file)))
     slices.close()
@@ -123,7 +123,7 @@ def spin():
 @pytest.mark.slow
 @pytest.mark.parametrize(("dump", "seconds"), [(hang, child_dump.IDLE_S), (spin, child_dump.LIMIT_S)])
 def test_a_hung_child_is_ended(children, caplog, monkeypatch, dump, seconds):
-    slices = child_dump.ChildDumps().start(dump)
+    slices = child_dump.ChildDumper().start(dump)
     assert not slices.wait()
     clock = count(time.monotonic(), seconds + 1)
     monkeypatch.setattr(child_dump, "time", SimpleNamespace(monotonic=lambda: next(clock)))
@@ -134,7 +134,7 @@ def test_a_hung_child_is_ended(children, caplog, monkeypatch, dump, seconds):
 
 
 def test_closing_ends_a_child_and_is_no_failure(children):
-    dumps = child_dump.ChildDumps()
+    dumps = child_dump.ChildDumper()
     dumps.start(hang).close()
     assert list(dumps.start(lambda: b"state")) == [b"state"]
 
@@ -147,7 +147,7 @@ def test_the_member_does_not_wait_for_the_end_of_a_cancelled_or_failed_child(chi
 
     waiting = []
     monkeypatch.setattr(os, "waitpid", waitpid)
-    slices = child_dump.ChildDumps().start(dump)
+    slices = child_dump.ChildDumper().start(dump)
     if dump is not hang:
         with pytest.raises(SnapshotAbandoned):
             next(slices)
@@ -157,11 +157,11 @@ def test_the_member_does_not_wait_for_the_end_of_a_cancelled_or_failed_child(chi
 
 def test_no_child_starts_if_its_exit_code_would_be_lost(children, caplog, monkeypatch):
     monkeypatch.setattr(signal, "getsignal", lambda _: signal.SIG_IGN)
-    assert (child_dump.ChildDumps().start(bytes), children) == (None, [])
+    assert (child_dump.ChildDumper().start(bytes), children) == (None, [])
     assert "SIGCHLD" in caplog.text
 
 
 def test_a_fork_that_fails(children, caplog, monkeypatch):
     monkeypatch.setattr(os, "fork", map(os.close, repeat(-1)).__next__)
-    assert child_dump.ChildDumps().start(bytes) is None
+    assert child_dump.ChildDumper().start(bytes) is None
     assert "cannot fork" in caplog.text

@@ -70,9 +70,9 @@ class Elsewhere:
 
     def __init__(self, machine, *, fails):
         self.fails, self.may_end, self.dump = fails, threading.Event(), None
-        local_state_of(machine).dump_elsewhere = self._start
+        local_state_of(machine).dumper = self
 
-    def _start(self, dump):
+    def start(self, dump):
         if self.dump is not None:
             return None
         self.dump = dump()
