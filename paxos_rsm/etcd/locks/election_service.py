@@ -59,11 +59,12 @@ class ElectionService:
 
     async def Observe(self, request: pb.LeaderRequest, call: ServerCall) -> None:
         login = await self._admit_reader(request.name, call)
-        async with aclosing(LockQueue(self._kv, request.name).leaders()) as leaders:
-            async for leader, revision in leaders:
-                self._kv.require_still(login, Range(*keys_below(request.name)))
-                response = pb.LeaderResponse(header=self._kv.headers.make(revision), kv=leader)
-                await call.write(response.SerializeToString())
+        with self._kv.leader_streams.registered(call):
+            async with aclosing(LockQueue(self._kv, request.name).leaders()) as leaders:
+                async for leader, revision in leaders:
+                    self._kv.require_still(login, Range(*keys_below(request.name)))
+                    response = pb.LeaderResponse(header=self._kv.headers.make(revision), kv=leader)
+                    await call.write(response.SerializeToString())
 
     async def _admit_reader(self, name: bytes, call: ServerCall) -> Login:
         """Waits for a read index. Raises StatusError unless the caller may read the election."""

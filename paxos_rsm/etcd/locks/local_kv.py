@@ -76,6 +76,7 @@ class LocalKv:
         self._hub = hub
         self.headers = calls.headers
         self.login = calls.login
+        self.leader_streams = calls.leader_streams
         self._watching: OrderedSet[_UnreadChanges] = OrderedSet()
         self.is_stopping = False
 
