@@ -5,6 +5,8 @@ from collections.abc import Sequence
 
 import click
 
+from paxos_rsm.cli.output import warn
+
 
 def options_in(ctx: click.Context, args: Sequence[str]) -> list[click.Option]:
     """Returns each occurrence of an option with a value, for the command of ``ctx``. Raises UsageError."""
@@ -17,4 +19,4 @@ def warn_of_dropped_values(ctx: click.Context, args: Sequence[str]) -> None:
     for option, count in Counter(options_in(ctx, args)).items():
         if count > 1 and not option.multiple and not ctx.resilient_parsing:
             flag = max(option.opts, key=len)
-            click.echo(f"Warning: {flag} is given {count} times; only the last value counts", err=True)
+            warn(f"{flag} is given {count} times; only the last value counts")

@@ -1,4 +1,4 @@
-"""Reports the state of this server to systemd, as in sd_notify(3).
+"""Reports the state of this server to systemd, as in sd_notify(3), and explains the unit's limits.
 
 NOTIFY_SOCKET has the path of systemd's socket. A unit with ``Type=notify`` has started when it sends READY=1. With
 ``WatchdogSec``, systemd restarts a unit that sends no WATCHDOG=1 for that time. The event loop sends them, so they stop
@@ -6,11 +6,15 @@ if the process or the loop is frozen.
 """
 
 import asyncio
+import errno
 import logging
 import os
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
+
+from paxos_rsm.errors import DirectoryUnusable
 
 log = logging.getLogger("paxos_rsm.server.service_manager")  # operators filter by this name
 
@@ -84,6 +88,23 @@ class ServiceManager:
             sender.setblocking(False)
             sender.connect(self._address)
             await asyncio.get_running_loop().sock_sendall(sender, message)
+
+
+def data_directory_advice(error: BaseException, directory: Path, environ: Mapping[str, str]) -> str:
+    """Returns what to do if ``error`` may be due to a unit that forbids writes to ``directory``, or else ""."""
+    cause = error.__cause__
+    if not isinstance(error, DirectoryUnusable) or not isinstance(cause, OSError):
+        return ""
+    allowed = environ.get("STATE_DIRECTORY", "")
+    if not allowed or cause.errno not in (errno.EROFS, errno.EACCES):
+        return ""
+    real = Path(os.path.realpath(directory))
+    if any(real.is_relative_to(os.path.realpath(each)) for each in allowed.split(":")):
+        return ""
+    return (
+        f"Its systemd unit keeps data in {allowed}. Mount the disk there, or add {directory} to the unit's "
+        "ReadWritePaths and give it to the unit's user (docs/operate/deploy.md#a-data-disk)"
+    )
 
 
 def _watchdog_s(environ: Mapping[str, str]) -> float:

@@ -73,7 +73,7 @@ WITH_ANY_VALUE = {
 }
 NOT_APPLIED = {
     *("Restart", "RestartSec", "RestartPreventExitStatus", "TimeoutStartSec", "TimeoutStopSec", "KillMode"),
-    "OOMPolicy",
+    *("OOMPolicy", "SyslogIdentifier"),
     *("ProtectControlGroups", "ProtectKernelTunables"),  # ProtectSystem and the user forbid the same
     *("LockPersonality", "RestrictRealtime", "RestrictSUIDSGID", "SystemCallArchitectures"),
 }

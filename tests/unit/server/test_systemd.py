@@ -1,13 +1,16 @@
 """What systemd is told, and when."""
 
 import asyncio
+import errno
 import os
 import socket
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
-from paxos_rsm.server.systemd import ServiceManager
+from paxos_rsm.errors import DirectoryUnusable
+from paxos_rsm.server.systemd import ServiceManager, data_directory_advice
 
 PING = b"\nWATCHDOG=1"
 
@@ -72,3 +75,22 @@ async def test_a_server_continues_if_the_systemd_socket_is_missing(tmp_path, cap
     assert "cannot report to systemd: No such file" in caplog.text
     assert not notifying.done()
     notifying.cancel()
+
+
+@pytest.mark.parametrize(
+    ("number", "directory", "allowed", "is_advised"),
+    [
+        (errno.EROFS, "/data/paxos", "/var/lib/paxos-rsm", True),
+        (errno.EACCES, "/srv/paxos", "/var/lib/paxos-rsm", True),
+        (errno.EROFS, "/var/lib/paxos-rsm-2", "/var/lib/paxos-rsm", True),
+        (errno.EROFS, "/var/lib/paxos-rsm/", "/var/lib/paxos-rsm", False),
+        (errno.EROFS, "/var/lib/paxos-rsm/data", "/var/lib/other:/var/lib/paxos-rsm", False),
+        (errno.ENOTDIR, "/data/paxos", "/var/lib/paxos-rsm", False),
+        (errno.EROFS, "/data/paxos", "", False),
+    ],
+)
+def test_the_unit_is_named_only_if_it_may_forbid_the_data_directory(number, directory, allowed, is_advised):
+    error = DirectoryUnusable("cannot be written")
+    error.__cause__ = OSError(number, os.strerror(number))
+    advice = data_directory_advice(error, Path(directory), {"STATE_DIRECTORY": allowed})
+    assert ("ReadWritePaths" in advice) == is_advised

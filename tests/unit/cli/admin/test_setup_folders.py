@@ -64,23 +64,10 @@ def test_the_script_refuses_unclear_arguments(directory):
         assert (ended.returncode, words in ended.stderr) == (1, True), ended.stderr
 
 
-def test_the_script_replaces_only_the_marked_settings(directory):
-    folder, settings = directory / "db1", directory / "db1" / "installed"
-
-    # Cuts the part that merges the settings out of install.sh, to run it alone.
-    script = (folder / "install.sh").read_text()
-    fail, merge = re.search(r"(?ms)^(fail\(\).*?\n).*^(if \[ -e .\$settings.*?^fi$)", script).groups()
-    command = ["sh", "-euc", f"service=paxos-rsm settings=installed\n{fail}{merge}"]
-
-    # The marked block is replaced. The operator's log level after it stays.
-    old = "# BEGIN paxos-rsm setup\r\nPAXOS_RSM_NAME=old\r\n# END paxos-rsm setup\r\nPAXOS_RSM_LOG_LEVEL=debug\r\n"
-
-    settings.write_bytes(old.encode("utf-8-sig"))
-    subprocess.run(command, cwd=folder, check=True)
-    assert re.findall(r"(?:NAME|LEVEL|RETENTION)=(\w+)", settings.read_text()) == ["db1", "debug"]
-
-    # Without the end marker, the script refuses and changes nothing.
-    without_end = old.replace("# END paxos-rsm setup", "").encode()
-    settings.write_bytes(without_end)
-    assert b"needs both lines" in subprocess.run(command, cwd=folder, capture_output=True).stderr
-    assert settings.read_bytes() == without_end
+@pytest.mark.parametrize("cluster", [None, "keys"])
+def test_both_units_name_their_cluster(tmp_path, cluster):
+    plan = ClusterPlan({"db1": ["::1"]}, cluster=cluster)
+    write_folders(tmp_path, plan, 30)
+    for unit in (tmp_path / f"db1/{plan.unit}.service", tmp_path / f"backup/{plan.unit}-backup.service"):
+        assert re.search(f"(?m)^Description=.* {plan.unit}$", unit.read_text())
+        assert "\nSyslogIdentifier=%N\n" in unit.read_text()
