@@ -83,9 +83,9 @@ class Containers:
 
     def health(self, name):
         assert self._processes[name].poll() is None
-        kind, *words = SERVICES[name]["healthcheck"]["test"]
-        assert kind == "CMD"
-        return subprocess.run(**self._in(name, words), capture_output=True, check=False)
+        kind, line = SERVICES[name]["healthcheck"]["test"]
+        assert kind == "CMD-SHELL", "podman would split the arguments of CMD"
+        return subprocess.run(**self._in(name, shlex.split(line)), capture_output=True, check=False)
 
     def run(self, name, line):
         """``docker compose exec``"""
