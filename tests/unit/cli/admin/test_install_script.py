@@ -16,10 +16,16 @@ FIRST = ClusterPlan({"db1": ["::1"]})
 KEYS = replace(FIRST, cluster="keys", client_port=2479, peer_port=2480)
 PROGRAMS = {
     "id": "echo 0",
-    "systemctl": "",
+    "systemctl": 'echo "$*" >> "$TMPDIR/calls"',
     "install": f"exec {shutil.which('install')} $(echo \" $*\" | sed 's/ -g [^ ]*//')",
     "ssh": 'exec sh -c "$2"',
 }
+PIP = """
+case "$*" in *--dry-run*) step=check ;; *) step=install ;; esac
+echo "pip $step" >> "$TMPDIR/calls"
+case "$*" in *fails_$step*) exit 1 ;; esac
+"""
+"""Fails for a wheel that is named after the step."""
 
 
 class FolderMachine:
@@ -27,6 +33,7 @@ class FolderMachine:
         self.folder, self.root = folder, folder / "root"
         programs = {f"stubs/{name}": text for name, text in PROGRAMS.items()}
         programs |= {f"root/opt/{plan.unit}/bin/paxos-rsm": "env" for plan in (FIRST, KEYS)}
+        programs |= {f"root/opt/{plan.unit}/bin/pip": PIP for plan in (FIRST, KEYS)}
         for name, text in programs.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -43,6 +50,7 @@ class FolderMachine:
                 re.sub(r"(?<![\w.}])/(etc|opt|var|usr/local)\b", rf"{self.root}/\1", file.read_text())
             )
         environment = {"PATH": f"{self.folder}/stubs:{os.environ['PATH']}", "TMPDIR": str(self.folder)}
+        (self.folder / "calls").write_text("")
         ended = subprocess.run(
             ["sh", folder / "install.sh", *arguments], env=environment, capture_output=True, text=True
         )
@@ -53,7 +61,17 @@ class FolderMachine:
         before = self.files()
         said = self.install(*arguments, code=1)
         assert self.files() == before
+        assert self.calls() in ([], ["pip check"])
         return said
+
+    def calls(self):
+        """Returns what the last installation has asked of systemctl and pip."""
+        return (self.folder / "calls").read_text().splitlines()
+
+    def wheel(self, name):
+        path = self.folder / f"{name}-9.0-py3-none-any.whl"
+        path.write_text(name)
+        return path
 
     def files(self):
         return {file: file.read_bytes() for file in self.root.rglob("*") if file.is_file()}
@@ -132,3 +150,58 @@ def test_the_command_has_the_key_of_root_only_on_the_admin_machine(machine, part
     assert variables["PAXOS_RSM_UNIT_KEY"].endswith(key)
     assert variables["PAXOS_RSM_UNIT_ENDPOINTS"] == "https://[::1]:2479"
     assert "PAXOS_RSM_ENDPOINTS" not in variables
+
+
+@pytest.mark.parametrize("host", [[], ["db1"]])
+def test_a_restart_stops_the_server_between_the_checks_and_the_new_code(machine, host):
+    assert machine.install("first", FIRST, "--restart", *host, machine.wheel("paxos_rsm")) == ""
+    assert machine.calls() == [
+        "pip check",
+        "stop paxos-rsm",
+        "pip install",
+        "daemon-reload",
+        "start paxos-rsm",
+    ]
+
+
+def test_only_a_restart_starts_or_reloads_a_service(machine):
+    for part in ("db1", "prometheus"):
+        machine.install("first", FIRST, part=part)
+        assert machine.calls() in ([], ["daemon-reload"])
+    machine.install("keys", KEYS, "--restart", part="prometheus")
+    assert machine.calls() == ["try-reload-or-restart prometheus"]
+    machine.install("keys", KEYS, "--restart", part="backup")
+    assert machine.calls() == ["daemon-reload", "start paxos-rsm-keys-backup"], "a new unit cannot be stopped"
+
+
+def test_a_refused_restart_leaves_the_server_running(machine):
+    assert "another CA" in machine.refuse("second", replace(FIRST, client_port=2479), "--restart")
+    assert "pip cannot" in machine.refuse("first", FIRST, "--restart", machine.wheel("fails_check"))
+
+    package = shutil.copy(machine.wheel("fails_check"), machine.folder / "first")
+    assert "pip cannot" in machine.refuse(
+        "first", replace(FIRST, package=os.path.basename(package)), "--restart"
+    )
+
+    (machine.root / "opt/paxos-rsm/bin/paxos-rsm").unlink()
+    assert "name its wheel" in machine.refuse("first", FIRST, "--restart")
+
+
+def test_only_the_marked_settings_are_replaced(machine):
+    settings = machine.root / "etc/default/paxos-rsm"
+    old = "# BEGIN paxos-rsm setup\r\nPAXOS_RSM_NAME=old\r\n# END paxos-rsm setup\r\nPAXOS_RSM_LOG_LEVEL=debug\r\n"
+    settings.write_bytes(old.encode("utf-8-sig"))
+    machine.install("first", FIRST)
+    assert re.findall(r"(?:NAME|LEVEL|RETENTION)=(\w+)", settings.read_text()) == ["db1", "debug"]
+
+
+@pytest.mark.parametrize("flags", [[], ["--restart"]])
+def test_settings_without_their_mark_are_refused_before_any_change(machine, flags):
+    (machine.root / "etc/default/paxos-rsm").write_text("# BEGIN paxos-rsm setup\n")
+    assert "needs both lines" in machine.refuse("first", FIRST, *flags, machine.wheel("paxos_rsm"))
+
+
+def test_a_failure_after_the_stop_says_that_the_server_is_not_running(machine):
+    said = machine.install("first", FIRST, "--restart", machine.wheel("fails_install"), code=1)
+    assert "is not running" in said
+    assert "start paxos-rsm" not in machine.calls(), "half of the new code must not run"
