@@ -31,11 +31,14 @@ __all__ = [
     "google_python",
     "grpcio",
     "grpcurl",
+    "java_client",
     "node_modules",
+    "old_node_modules",
     "oldest_protobuf",
     "patroni",
     "postgresql",
     "released_suite",
+    "rust_etcd_python",
     "web_python",
     "wheels",
 ]
@@ -49,6 +52,9 @@ PATRONI = "patroni[etcd3,raft,psycopg2-binary]==4.1.5"
 DYNAMO = "ai-dynamo-runtime==1.6.1"
 GOOGLE = ("google-api-core==2.46.2", "googleapis-common-protos==1.76.0", "grpcio-status==1.86.1")
 NODE_PACKAGES = ("@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1", "etcd3@1.1.2")
+OLD_GRPC_JS = "@grpc/grpc-js@1.10.11"
+"""Unlike the release above, it ends a request only while the flow-control window is open."""
+RUST_ETCD_CLIENT = "etcd-client-py==0.5.1"
 CONNECT_PYTHON = ("connectrpc==0.13.0", "protobuf-py==0.7.0", "pyqwest==0.16.0")
 CONNECT_PACKAGES = (
     *(f"@connectrpc/{name}@2.1.2" for name in ("connect", "connect-node", "connect-web")),
@@ -57,6 +63,15 @@ CONNECT_PACKAGES = (
 )
 """Later releases of Connect need Node.js 22."""
 GOPATH = Path("/usr/share/gocode")
+JARS = Path("/usr/share/java")
+JAVA_PACKAGES = {
+    "libgrpc-java": "grpc-api grpc-context grpc-core grpc-netty",
+    "libguava-java": "guava",
+    "libnetty-java": "netty-buffer netty-codec netty-codec-http netty-codec-http2 netty-common netty-handler "
+    "netty-handler-proxy netty-resolver netty-transport",
+    "libperfmark-java": "perfmark-api",
+}
+"""The libraries that grpc-java needs, by Debian package."""
 INSTALL_TIMEOUT_S = 300.0
 
 DEBIAN_PACKAGES = {
@@ -66,6 +81,8 @@ DEBIAN_PACKAGES = {
     "go": "golang-go",
     "h2load": "nghttp2-client",
     "haproxy": "haproxy",
+    "java": "default-jdk-headless",
+    "javac": "default-jdk-headless",
     "nghttp": "nghttp2-client",
     "nft": "nftables",
     "nginx": "nginx",
@@ -209,6 +226,12 @@ def dynamo() -> str:
 
 
 @cache
+def rust_etcd_python() -> str:
+    """Returns a Python with bindings for Rust's etcd client. Raises Unavailable."""
+    return _python_with("rust-etcd-client", RUST_ETCD_CLIENT)
+
+
+@cache
 def connect_python() -> str:
     """Returns a Python with Connect's client. Raises Unavailable."""
     return _python_with("connect", *CONNECT_PYTHON)
@@ -293,6 +316,12 @@ def node_modules() -> Path:
 
 
 @cache
+def old_node_modules() -> Path:
+    """Returns the directory with an old ``@grpc/grpc-js``. Raises Unavailable."""
+    return _node_with("node-with-old-grpc", OLD_GRPC_JS)
+
+
+@cache
 def connect_modules() -> Path:
     """Returns the directory with Connect for Node.js and for the web, and a bundler. Raises Unavailable."""
     return _node_with("node-with-connect", *CONNECT_PACKAGES)
@@ -312,13 +341,13 @@ def _node_with(name: str, *packages: str) -> Path:
 
 @cache
 @_one_at_a_time()
-def go_client() -> str:
-    """Compiles ``client.go`` with Debian's grpc-go. Returns its path. Raises Unavailable."""
+def go_client(name: str = "client") -> str:
+    """Compiles ``NAME.go`` with Debian's grpc-go. Returns its path. Raises Unavailable."""
     go = command("go")
     if not (GOPATH / "src" / "google.golang.org" / "grpc").exists():
         _debian_install("golang-google-grpc-dev")
     KEPT.mkdir(parents=True, exist_ok=True)
-    binary = KEPT / "client-go"
+    binary = KEPT / f"{name}-go"
     environment = {
         **os.environ,
         "GO111MODULE": "off",
@@ -326,8 +355,25 @@ def go_client() -> str:
         "GOCACHE": str(KEPT / "go-cache"),
         "GOFLAGS": "",
     }
-    _run([go, "build", "-o", str(binary), "tests/interop/client.go"], environment)
+    _run([go, "build", "-o", str(binary), f"tests/interop/{name}.go"], environment)
     return str(binary)
+
+
+@cache
+@_one_at_a_time()
+def java_client(name: str) -> tuple[str, ...]:
+    """Compiles ``NAME.java`` with Debian's grpc-java. Returns the command that runs it. Raises Unavailable."""
+    classes = KEPT / "java"
+    paths = [classes]
+    for package, libraries in JAVA_PACKAGES.items():
+        jars = [JARS / f"{library}.jar" for library in libraries.split()]
+        if not all(jar.exists() for jar in jars):
+            _debian_install(package)
+        paths += jars
+    class_path = os.pathsep.join(map(str, paths))
+    _run([command("javac"), "-cp", class_path, "-d", str(classes), f"tests/interop/{name}.java"])
+    # The optimizing compiler would cost a short run more CPU time than it saves.
+    return command("java"), "-XX:TieredStopAtLevel=1", "-cp", class_path, name
 
 
 @cache

@@ -2,14 +2,14 @@
 
 import re
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from paxos_rsm.lab.local.ports import PortHolder
 from tests.interop.processes import running, wait_for_port
 from tests.interop.programs import command
 
-__all__ = ["PROXIES", "plain_nginx", "proxy_to"]
+__all__ = ["PROXIES", "grpc_nginx", "plain_nginx", "proxy_to"]
 
 MANUAL = Path(__file__).parents[2] / "docs/operate/tls.md"
 
@@ -112,14 +112,24 @@ async def proxy_to(name: str, target: int, ca: Path, folder: Path) -> AsyncItera
             yield port
 
 
-@asynccontextmanager
-async def plain_nginx(target: int, folder: Path) -> AsyncIterator[int]:
+def plain_nginx(target: int, folder: Path) -> AbstractAsyncContextManager[int]:
     """Starts nginx with only ``proxy_pass`` to the port ``target``, and returns its port. Raises Unavailable."""
+    return _nginx(NGINX.replace(" http2;", ";"), "proxy_pass http://servers", target, folder)
+
+
+def grpc_nginx(target: int, folder: Path) -> AbstractAsyncContextManager[int]:
+    """Like :func:`plain_nginx`, for gRPC without TLS and with requests of any size."""
+    return _nginx(NGINX, "grpc_pass grpc://servers; client_max_body_size 0", target, folder)
+
+
+@asynccontextmanager
+async def _nginx(template: str, directives: str, target: int, folder: Path) -> AsyncIterator[int]:
     program, configuration = command("nginx"), folder / "nginx.conf"
     with PortHolder() as ports:
         (port,) = ports.take(1)
-        text = NGINX.format(folder=folder, port=port, target=target, directives="proxy_pass http://servers")
-        configuration.write_text(text.replace(" http2;", ";"))
+        configuration.write_text(
+            template.format(folder=folder, port=port, target=target, directives=directives)
+        )
         async with running(program, "-p", str(folder), "-c", str(configuration)) as process:
             await wait_for_port(process, port)
             yield port
