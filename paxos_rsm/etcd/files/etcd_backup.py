@@ -5,7 +5,14 @@ The former end with the SHA-256 of everything before. The latter have no checksu
 
 from itertools import chain
 
-from paxos_rsm.core.datadir.backup_format import BLOCK_BYTES, CHECKSUM_BYTES, checksum_of, damaged_backup
+from paxos_rsm.core.datadir.backup_format import (
+    BLOCK_BYTES,
+    CHECKSUM_BYTES,
+    STORE,
+    BackupHead,
+    checksum_of,
+    damaged_backup,
+)
 from paxos_rsm.core.wal.files import File
 from paxos_rsm.etcd.files.bbolt import Database, is_database
 from paxos_rsm.etcd.files.crc32c import BLOCK_BYTES as CRC_BYTES
@@ -17,6 +24,7 @@ from paxos_rsm.etcd.files.etcd_database import (
     cluster_ids,
     count_keys,
     is_of_old_etcd,
+    member_ids,
     read_objects,
     read_store,
     revision_of,
@@ -69,6 +77,29 @@ def clusters_of_etcd_backup(file: File, path: str) -> list[int]:
         return cluster_ids(Database(file.pread, size - size % BLOCK_BYTES))
     except ValueError as error:
         raise damaged_backup(path, str(error)) from None
+
+
+def head_of_etcd_backup(file: File, path: str, revision: int) -> BackupHead:
+    """Returns a head that tells whether a backup at ``revision`` continues another. Does not verify the checksum.
+
+    etcd does not record the id of its cluster, so the ids of its members stand in for incarnations.
+    """
+    size = file.size()
+    try:
+        database = Database(file.pread, size - size % BLOCK_BYTES)
+        clusters = cluster_ids(database)
+        members = member_ids(database)
+    except ValueError as error:
+        raise damaged_backup(path, str(error)) from None
+    return BackupHead(
+        bytes=size,
+        cluster_id=clusters[0] if clusters else 0,
+        member_id=0,
+        applied_slot=0,
+        revision=revision,
+        machine=STORE,
+        incarnations=tuple(members),
+    )
 
 
 def check_etcd_backup(file: File, path: str) -> EtcdBackup:

@@ -8,7 +8,7 @@
     meta         the last compaction, and the position in etcd's log
 
 The buckets ``alarm``, ``cluster``, ``members`` and ``members_removed`` belong to one cluster, so they are written empty
-and not read. All this is the same in etcd 3.4 to 3.7. Later versions add values to ``meta`` and ``cluster`` by
+and not restored. All this is the same in etcd 3.4 to 3.7. Later versions add values to ``meta`` and ``cluster`` by
 themselves.
 
 If the servers have replicated objects, these are in a bucket that etcd ignores. So a file of ``etcdctl`` restores the
@@ -48,7 +48,8 @@ KEYS, LEASES, ACCESS, USERS, ROLES, META = b"key", b"lease", b"auth", b"authUser
 OBJECTS = b"paxos_rsm objects"
 """The slices of a snapshot that come before those of the store, by number."""
 CLUSTER = b"cluster"
-OF_THE_CLUSTER = (b"alarm", CLUSTER, b"members", b"members_removed")
+OF_THE_MEMBERS = (b"members", b"members_removed")
+OF_THE_CLUSTER = (b"alarm", CLUSTER, *OF_THE_MEMBERS)
 
 COMPACTIONS = (b"scheduledCompactRev", b"finishedCompactRev")
 ENABLED, ACCESS_REVISION = b"authEnabled", b"authRevision"
@@ -126,6 +127,11 @@ def cluster_ids(database: Database) -> list[int]:
     """Returns the ids of our cluster that has written a database, and of its ancestors."""
     ids = _bucket_as_dict(database, META).get(CLUSTER_IDS, b"")
     return [] if len(ids) % NUMBER.size else [number for (number,) in NUMBER.iter_unpack(ids)]
+
+
+def member_ids(database: Database) -> list[int]:
+    """Returns the ids of the present and removed members of the etcd that has written a database."""
+    return [int(key, 16) for bucket in OF_THE_MEMBERS for key in _bucket_as_dict(database, bucket)]
 
 
 def storage_version(database: Database) -> str:
