@@ -12,12 +12,16 @@ from typing import NamedTuple
 
 from paxos_rsm.core.datadir.backup_format import Backup, check_backup, read_slices
 from paxos_rsm.core.wal.base import REPLACE_MEMBER
-from paxos_rsm.core.wal.files import FileSystem, storage_error
+from paxos_rsm.core.wal.files import FileSystem, discard, storage_error
 from paxos_rsm.errors import SnapshotDamaged
 
 INITIAL_NAME = "initial"
 NEXT_INITIAL_NAME = "initial.new"
 """Name of the file while it is written. An interrupted restore leaves it behind."""
+RESTORING_NAME = "restoring"
+"""Name of the file while the old member's files are set aside, which include those with the other two names."""
+RESTORING_IDENTITY_NAME = "restoring.identity"
+"""Name of the new member's identity during that time."""
 
 
 class InitialState(NamedTuple):
@@ -25,6 +29,13 @@ class InitialState(NamedTuple):
 
     backup: Backup
     slices: Iterator[bytes]
+
+
+def discard_restoring(files: FileSystem, directory: str) -> None:
+    """Removes the files of an unfinished ``restore --set-aside``, if it can. The caller must hold the lock."""
+    for name in files.names(directory):
+        if name in (RESTORING_NAME, RESTORING_IDENTITY_NAME):
+            discard(files, f"{directory}/{name}")
 
 
 def read_initial(files: FileSystem, directory: str, restored_from: str) -> InitialState:
