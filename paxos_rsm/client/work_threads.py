@@ -11,7 +11,7 @@ from typing import Any
 
 from paxos_rsm.client.background import Background
 from paxos_rsm.client.blocking import Hold
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.runner import Ended, Loop, Runner, WrongKindOfWork
 from paxos_rsm.errors import Unavailable
 
@@ -36,7 +36,7 @@ class ThreadRunner(Runner):
     def _is_wrong_kind(self, function: Callable[..., Any]) -> bool:
         return inspect.iscoroutinefunction(function)
 
-    def _start(self, arguments: tuple[object, ...], lock: HoldDriver, ended: Ended) -> Callable[[], object]:
+    def _start(self, arguments: tuple[object, ...], lock: HoldAttempt, ended: Ended) -> Callable[[], object]:
         """Starts ``work`` in a new thread, which reports its outcome to ``ended`` on the event loop."""
         hold, loop = Hold(self.background, lock), asyncio.get_running_loop()
 

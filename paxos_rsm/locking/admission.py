@@ -30,8 +30,8 @@ class Admission:
         return READERS_PAGE if self.reads else self.limit
 
     @property
-    def mark(self) -> bytes:
-        """The suffix that marks an entry's value with this rule."""
+    def suffix(self) -> bytes:
+        """The end of an entry's value, which names this rule."""
         return READING if self.reads else b" (limit %d)" % self.limit if self.limit > 1 else b""
 
     def blockers(self, ahead: Sequence[pb.KeyValue]) -> list[pb.KeyValue]:

@@ -19,7 +19,7 @@ from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
 from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.codec.scalars import ScalarNode
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.methods import MARK
+from paxos_rsm.objects.methods import CALL_PREFIX
 from paxos_rsm.objects.replicated import Scheduled, Seconds
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import EventsShape
@@ -160,7 +160,7 @@ def _timer_to_json(
         given = method.arguments_in(data)
         values = binding.by_name(*given)
         plain = {key: binding.nodes[key].to_json(each, JsonPlace()) for key, each in values.items()}
-        is_whole = data.startswith(MARK) or method.old.call(*given, for_timer=True) == scheduled.call
+        is_whole = data.startswith(CALL_PREFIX) or method.old.call(*given, for_timer=True) == scheduled.call
         call = definition.timer_call(method, binding.spread(values), Journal())
         if is_whole and _call_of(definition, name.decode(), plain, "") == call:
             arguments = plain

@@ -13,6 +13,7 @@ def by_path(
     methods = {}
     for service in services:
         for name, handler in handlers.items():
-            method = method_of(path := f"/{service}/{name}")
+            path = f"/{service}/{name}"
+            method = method_of(path)
             methods[path] = RpcMethod(handler, method.client_streaming, method.server_streaming)
     return methods

@@ -56,7 +56,8 @@ def module_command(module: str) -> list[str]:
     """Returns the command that runs one of :data:`MODULES`. Raises ConfigError if there is none."""
     if runs_modules_itself():
         return [sys.executable, RUN_FLAG, module]
-    return [python(), *["-P"] * (not _is_package_here()), "-m", module.removesuffix(".__main__")]
+    flags = [] if _is_package_here() else ["-P"]
+    return [python(), *flags, "-m", module.removesuffix(".__main__")]
 
 
 def import_path() -> str:
@@ -89,7 +90,8 @@ def python() -> str:
         return sys.executable
     name = f"python{sys.version_info.major}.{sys.version_info.minor}"
     for prefix in (sys.exec_prefix, sys.base_exec_prefix):
-        if os.access(found := os.path.join(prefix, "bin", name), os.X_OK):
+        found = os.path.join(prefix, "bin", name)
+        if os.access(found, os.X_OK):
             return found
     raise ConfigError(
         f"sys.executable is {sys.executable!r}, not Python, and {sys.exec_prefix} has no bin/{name}; {REMEDY}"

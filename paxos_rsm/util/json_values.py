@@ -38,7 +38,8 @@ class _WrittenNumber(float):
 
 def number_of(text: str) -> float:
     """Reads a number with a point or an exponent, as ``parse_float`` of a JSON decoder."""
-    if not (number := float(text)).is_integer():
+    number = float(text)
+    if not number.is_integer():
         return number  # no integer field accepts it
     written = _WrittenNumber(number)
     written.text = text
@@ -70,9 +71,9 @@ def exact_scalar(value: Any, field: Any) -> Any:
         with suppress(ArithmeticError, ValueError):
             return _integer(value, kind) if kind in INTEGERS or kind == ENUM else _float(value, kind)
     shown = repr(value) if isinstance(value, float) else json.dumps(value)
-    hint = ". Write a large integer in full, without a point" * (
-        kind in INTEGERS and type(value) is _WrittenNumber
-    )
+    hint = ""
+    if kind in INTEGERS and type(value) is _WrittenNumber:
+        hint = ". Write a large integer in full, without a point"
     raise ValueError(f"{shown:.40} does not fit the field {field.name}{hint}")
 
 
@@ -82,8 +83,12 @@ def is_enum_name(value: Any, field: Any) -> bool:
 
 
 def _integer(value: str | float, kind: int) -> int:
-    limit, number = 2**31 if kind == ENUM else NUMBER_MAX, Decimal(str(value))
-    if not -limit <= number < limit or (whole := int(number)) != number:
+    limit = 2**31 if kind == ENUM else NUMBER_MAX
+    number = Decimal(str(value))
+    if not -limit <= number < limit:
+        raise ValueError
+    whole = int(number)
+    if whole != number:
         raise ValueError
     if isinstance(value, float) and value != whole:  # the sender's float has probably lost digits, too
         raise ValueError
@@ -91,7 +96,8 @@ def _integer(value: str | float, kind: int) -> int:
 
 
 def _float(value: str | float, kind: int) -> str | float:
-    if math.isfinite(number := float(value)):
+    number = float(value)
+    if math.isfinite(number):
         # JSON writes the largest float as a little more than it is, which protobuf would refuse.
         return FLOAT.unpack(FLOAT.pack(number))[0] if kind == Field.CPPTYPE_FLOAT else number
     if any(map(str.isdigit, str(value))):

@@ -10,7 +10,7 @@ import sys
 from collections import Counter
 from itertools import permutations
 
-from paxos_rsm.core.codec.frames import MARK, is_upkeep
+from paxos_rsm.core.codec.frames import DIGEST_POINT, is_upkeep
 from paxos_rsm.core.paxos.types import Batch, split_frames
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.engine.loop import here
@@ -113,7 +113,7 @@ class ComparedSimulation(Simulation):
         needless = -1
         for slot, entry in sorted(self.oracle.chosen.items()):
             frames = split_frames(entry.data) if isinstance(entry, Batch) and slot > after_slot else ()
-            needless += (MARK in frames) - (not all(map(is_upkeep, frames)))
+            needless += (DIGEST_POINT in frames) - (not all(map(is_upkeep, frames)))
         return "an idle cluster keeps logging marks" if needless > 0 else ""
 
 

@@ -43,7 +43,7 @@ class StreamLanes:
         first, long = self._lanes.values()
         self._turns = cycle([(first, True), (first, False), (long, False)])
         """A lane, and whether its newest query is next."""
-        self._is_due = self._is_held = False
+        self._is_due = self._is_deferred = False
         self._paused_until = 0.0
 
     def add(self, wake: Wake, lane: StreamLane) -> None:
@@ -54,14 +54,14 @@ class StreamLanes:
         for lane in self._lanes.values():
             lane.pop(wake, None)
 
-    def hold(self, is_held: bool) -> None:
+    def defer(self, is_deferred: bool) -> None:
         """Runs nothing while a snapshot replaces the state."""
-        self._is_held = is_held
+        self._is_deferred = is_deferred
         self._schedule()
 
     @property
     def _has_work(self) -> bool:
-        return any(self._lanes.values()) and not self._is_held
+        return any(self._lanes.values()) and not self._is_deferred
 
     def _schedule(self) -> None:
         if self._has_work and not self._is_due:

@@ -71,7 +71,7 @@ class WaitingQueries:
 
     def _installing(self, begins: bool) -> None:
         self._is_restoring = begins
-        self._lanes.hold(begins)
+        self._lanes.defer(begins)
 
     def _part_of(self, request: bytes) -> object:
         """Returns the state that a query reads. If that is unknown, returns a value that equals no other."""

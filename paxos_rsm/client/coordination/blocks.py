@@ -17,7 +17,7 @@ class Block:
 
     caller: object = None
     hold: Any = None
-    """The HoldDriver that the block releases when it exits."""
+    """The HoldAttempt that the block releases when it exits."""
     is_entered = False
 
 

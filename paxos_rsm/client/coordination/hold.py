@@ -29,7 +29,7 @@ from paxos_rsm.util.tasks import start_task
 T = TypeVar("T")
 ErrorFor = Callable[[ClientError | None], ClientError | None]
 """Turns the failure of a release, if any, into the error to raise."""
-Observers = list[Callable[["HoldDriver"], None]]
+Observers = list[Callable[["HoldAttempt"], None]]
 """Functions that are called once with the hold."""
 
 log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 class AsyncHold:
     """One acquisition of a lock. Its state and token never reflect any other acquisition."""
 
-    def __init__(self, driver: "HoldDriver") -> None:
+    def __init__(self, driver: "HoldAttempt") -> None:
         self._driver = driver
 
     @property
@@ -89,7 +89,7 @@ class AsyncHold:
         return await self._driver.guard(work)
 
 
-class HoldDriver:
+class HoldAttempt:
     """One attempt to acquire a lock, from its request until its release. Users see it through :class:`AsyncHold`.
 
     The driver passes events to a :class:`HoldMachine`, and performs the actions that the machine returns.
@@ -129,13 +129,13 @@ class HoldDriver:
         self._machine = HoldMachine(owns_lease=claim.lease is None)
         self.is_inherited = False
         """Whether this process is a fork of the holder. Then the hold counts as released, and ``lost`` is set."""
-        self.listed_in: list[dict[HoldDriver, int]] = []
+        self.listed_in: list[dict[HoldAttempt, int]] = []
         """The sets from which the hold removes itself when it is released."""
         self.on_admitted: Observers = []
         self.on_lost: Observers = []
         self.on_unlisted: Observers = []
         self.has_exceeded_max_hold = False
-        self.successor: HoldDriver | None = None
+        self.successor: HoldAttempt | None = None
         """The next attempt of its owner, if this one was lost."""
         self.token = 0
         self._loop: asyncio.AbstractEventLoop | None = None

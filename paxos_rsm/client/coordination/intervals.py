@@ -19,7 +19,7 @@ from functools import partial
 from typing import NamedTuple
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.locks import AsyncLock
 from paxos_rsm.client.coordination.runner import Runner
 from paxos_rsm.client.kv.commands import to_bytes
@@ -85,7 +85,7 @@ class Timetable:
         self._interval_ms = round(interval_s * 1000)
         self._repeat = checked_flag("repeat", repeat)
 
-    async def begin(self, lock: AsyncLock | HoldDriver) -> ScheduledRun | None:
+    async def begin(self, lock: AsyncLock | HoldAttempt) -> ScheduledRun | None:
         """Records the beginning of the run that is due. Returns None if none is."""
         if (run := (await self.next_run())[0]) is None:
             return None
@@ -171,7 +171,7 @@ async def clock_ms(client: RecipeClient, *, median: bool = False) -> int:
     return statistics.median_low(server.at_ms for server in overview.servers if server.at_ms)
 
 
-def _warn_of_repeat(lock: HoldDriver) -> None:
+def _warn_of_repeat(lock: HoldAttempt) -> None:
     """Warns that the next holder may repeat the run, if the lock was lost because of ``max_hold_s``."""
     if lock.has_exceeded_max_hold:
         log.warning(

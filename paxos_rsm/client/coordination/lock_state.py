@@ -12,7 +12,7 @@ from typing import Self, TypeVar
 from weakref import WeakSet
 
 from paxos_rsm.client.coordination.blocks import Block
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.hold_request import HoldRequest, checked_lock_wait, owner_value
 from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlocks, is_plain, this_caller
 from paxos_rsm.client.leases import AsyncLease
@@ -39,14 +39,14 @@ class ContenderState(abc.ABC):
     def __init__(self, claim: HoldRequest, raise_if_lost: bool) -> None:
         self.claim = claim
         self.raise_if_lost = checked_flag("raise_if_lost", raise_if_lost)
-        self.upcoming: list[HoldDriver] = []
+        self.upcoming: list[HoldAttempt] = []
         """The next hold, if a caller has already asked for its ``lost`` event."""
 
     @abc.abstractmethod
-    def current(self) -> HoldDriver | None:
+    def current(self) -> HoldAttempt | None:
         """Returns the hold that the caller sees. It may be waiting, lost or released."""
 
-    def require_hold(self) -> HoldDriver:
+    def require_hold(self) -> HoldAttempt:
         """Returns the caller's hold, even a lost one. Raises LeaseLost if there is none or it was released.
 
         A hold inherited through a fork counts as released, but is returned so that its error can name the fork.
@@ -68,7 +68,7 @@ class ContenderState(abc.ABC):
     def lease(self) -> AsyncLease | None:
         return self.claim.lease if (hold := self.current()) is None else hold.lease
 
-    def at_risk(self) -> HoldDriver:
+    def at_risk(self) -> HoldAttempt:
         """Returns the hold that supplies the caller's ``lost`` event.
 
         This is the caller's hold if that is waiting, held or lost. Otherwise, the next hold is created in advance, so
@@ -80,7 +80,7 @@ class ContenderState(abc.ABC):
         self.upcoming.append(hold := self.new_hold(b""))
         return hold
 
-    def new_hold(self, value: bytes) -> HoldDriver:
+    def new_hold(self, value: bytes) -> HoldAttempt:
         """Returns an unstarted hold whose key will have ``value``.
 
         If :meth:`at_risk` has created one in advance, returns that one, because callers already have its ``lost``
@@ -90,9 +90,9 @@ class ContenderState(abc.ABC):
             if self.upcoming:
                 (hold := self.upcoming.pop()).value = value
                 return hold
-        return HoldDriver(self.claim, value)
+        return HoldAttempt(self.claim, value)
 
-    def refuse_second(self, hold: HoldDriver) -> None:
+    def refuse_second(self, hold: HoldAttempt) -> None:
         """Raises InvalidArgument if an earlier hold of the caller is held or waits."""
         if hold.held or (hold.is_open and not hold.was_admitted):
             advice = ". To hold or hand over several permits, make a new semaphore object for each"
@@ -105,16 +105,16 @@ class ContenderState(abc.ABC):
 class ElectionState(ContenderState):
     """An election object is one candidate, so all callers see the same hold."""
 
-    candidacy: HoldDriver | None = None
+    candidacy: HoldAttempt | None = None
 
-    def current(self) -> HoldDriver | None:
+    def current(self) -> HoldAttempt | None:
         return self.candidacy
 
 
 class LockState(ContenderState):
     """The holds and ``with`` blocks of a lock object, which many tasks or threads may share.
 
-    Each attempt gets a new :class:`HoldDriver`. :class:`HoldOwners` and :class:`OpenBlocks` record who started it, so
+    Each attempt gets a new :class:`HoldAttempt`. :class:`HoldOwners` and :class:`OpenBlocks` record who started it, so
     that a release ends the intended hold. ``with lock as mine`` makes a *pinned* copy of this state, which shares those
     records but refers to the block's hold, whichever task or thread uses it.
 
@@ -133,9 +133,9 @@ class LockState(ContenderState):
             owner_value(owner)  # raises if it is invalid
         self.owner, self.timeout_s = owner, checked_lock_wait(timeout_s)
         self._holds, self._blocks = HoldOwners(), OpenBlocks()
-        self._pinned_hold: HoldDriver | None = None
+        self._pinned_hold: HoldAttempt | None = None
 
-    def _pinned(self) -> HoldDriver | None:
+    def _pinned(self) -> HoldAttempt | None:
         """Returns the block's hold if this state belongs to the ``mine`` of ``with lock as mine``, and otherwise None.
 
         Also returns None to a caller that has since acquired the lock again through ``mine``.
@@ -143,11 +143,11 @@ class LockState(ContenderState):
         reset_if_forked()
         return None if self in _unpinned.get() else self._pinned_hold
 
-    def current(self) -> HoldDriver | None:
+    def current(self) -> HoldAttempt | None:
         """Returns the block's hold for a pinned copy, and otherwise the hold that this task or thread sees."""
         return self._pinned() or self._holds.shown()
 
-    def at_risk(self) -> HoldDriver:
+    def at_risk(self) -> HoldAttempt:
         """Returns the hold that supplies the caller's ``lost`` event. A pinned copy uses its block's hold."""
         return self._pinned() or super().at_risk()
 
@@ -164,7 +164,7 @@ class LockState(ContenderState):
             return hold.abandon()
         return _last([hold.abandon() for hold in self._holds.to_release(caller) or ()])
 
-    def attempt(self) -> tuple[HoldCaller, HoldDriver]:
+    def attempt(self) -> tuple[HoldCaller, HoldAttempt]:
         """Creates the hold for a new attempt, and records it for the current caller. Returns both."""
         caller, hold = this_caller(), self.new_hold(owner_value(self.owner))
         self._holds.note_attempt(caller, hold)
@@ -175,7 +175,7 @@ class LockState(ContenderState):
     def begin(
         self,
         caller: HoldCaller,
-        hold: HoldDriver,
+        hold: HoldAttempt,
         timeout_s: float | None = None,
         waits: bool = True,
         *,
@@ -197,14 +197,14 @@ class LockState(ContenderState):
         acquired = hold.start(timeout_s, waits=waits and not may_deadlock)
         return self._refuse_deadlock(acquired) if may_deadlock else acquired
 
-    def _register(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
+    def _register(self, caller: HoldCaller, hold: HoldAttempt, block: Block | None) -> None:
         """Records that ``hold`` belongs to ``caller``, and to its ``with`` block if there is one."""
         caller.add(hold)
         self._holds.begin(caller, hold, block)
         if block is not None:
             self._blocks.add(block, caller, hold)
 
-    def _may_block_itself(self, caller: HoldCaller, hold: HoldDriver) -> bool:
+    def _may_block_itself(self, caller: HoldCaller, hold: HoldAttempt) -> bool:
         """Whether the caller already holds all permits of this name, in holds that no other caller can release."""
         own, limit = caller.holds.get(hold.full_name, ()), self.claim.admission.limit
         if len(own) < limit:
@@ -292,13 +292,13 @@ class SideState(LockState):
         """Until its first attempt, the holds of all locks of this side. So ``write().release()`` works."""
         self._own_holds = HoldOwners()
 
-    def attempt(self) -> tuple[HoldCaller, HoldDriver]:
+    def attempt(self) -> tuple[HoldCaller, HoldAttempt]:
         """Also records the attempt for the whole side. From now on, this lock object sees only its own holds."""
         self._holds = self._own_holds
         self._side.note_attempt(*(attempt := super().attempt()))
         return attempt
 
-    def _register(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
+    def _register(self, caller: HoldCaller, hold: HoldAttempt, block: Block | None) -> None:
         """Also records the hold for the whole side, so that the side's other lock objects can find it."""
         super()._register(caller, hold, block)
         self._side.begin(caller, hold, None)

@@ -29,7 +29,7 @@ from contextvars import ContextVar
 from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from paxos_rsm.client.coordination.blocks import Block
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.release_count import CountedRelease, HoldSet, ReleaseCount, moments
 from paxos_rsm.errors import InvalidArgument
 
@@ -52,7 +52,7 @@ class HoldCaller:
         self.holds: WeakValueDictionary[bytes, HoldSet] = WeakValueDictionary()
         """Its holds of all lock objects, by name."""
 
-    def add(self, hold: HoldDriver) -> None:
+    def add(self, hold: HoldAttempt) -> None:
         self.holds.setdefault(hold.full_name, HoldSet()).add(hold)
 
 
@@ -94,7 +94,7 @@ class _OpenHolds(HoldSet):
 class _Attempts(_OpenHolds):
     """The open holds of one caller on one lock object."""
 
-    last: HoldDriver | None = None
+    last: HoldAttempt | None = None
     """Its last attempt, which may have failed or never begun."""
     last_at = 0
     blocks: tuple[Block, ...] = ()
@@ -114,13 +114,13 @@ class HoldOwners:
     def __init__(self) -> None:
         self._open = _OpenHolds()
         self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
-        self._seen: WeakKeyDictionary[HoldCaller, HoldDriver] = WeakKeyDictionary()
+        self._seen: WeakKeyDictionary[HoldCaller, HoldAttempt] = WeakKeyDictionary()
         """The hold that :meth:`shown` last returned to each caller that has no hold itself."""
         self._count = ReleaseCount()
         self._is_contended = False
         """Whether two callers have ever held or waited at the same time. Never reset."""
 
-    def note_attempt(self, caller: HoldCaller, hold: HoldDriver) -> None:
+    def note_attempt(self, caller: HoldCaller, hold: HoldAttempt) -> None:
         """Records ``hold`` as the caller's latest attempt, both here and in the context that its new tasks inherit.
 
         It must run in the caller's task or thread, before :meth:`begin`. An attempt that is cancelled in between then
@@ -134,7 +134,7 @@ class HoldOwners:
         _attempted_at.set({each: known.get(each, 0) for each in _lineage.get()})
         self._seen.pop(caller, None)
 
-    def begin(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
+    def begin(self, caller: HoldCaller, hold: HoldAttempt, block: Block | None) -> None:
         """Registers a hold that starts now. ``block`` is its ``with`` block, or None for a plain ``acquire``.
 
         An ``acquire`` inside a block that has released its hold becomes that block's new hold. Any other ``acquire``
@@ -157,7 +157,7 @@ class HoldOwners:
             hold.on_lost += attempts.lost.add, self._open.lost.add
             hold.on_unlisted.append(self._count.cancel_refused)
 
-    def of(self, caller: HoldCaller) -> list[HoldDriver]:
+    def of(self, caller: HoldCaller) -> list[HoldAttempt]:
         """Returns the caller's open holds, oldest first."""
         return [each for each in self._attempts.get(caller, ()) if not each.is_released]
 
@@ -165,11 +165,11 @@ class HoldOwners:
         """Returns the attempts of the current caller, or else of its nearest ancestor that has any."""
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
-    def named(self, token: int) -> list[HoldDriver] | None:
+    def named(self, token: int) -> list[HoldAttempt] | None:
         """Returns the hold that has this fencing token, in a list like :meth:`to_release`. None if there is none."""
         return next(([each] for each in self._open if each.token == token and each.was_admitted), None)
 
-    def to_release(self, caller: HoldCaller) -> list[HoldDriver] | None:
+    def to_release(self, caller: HoldCaller) -> list[HoldAttempt] | None:
         """Returns the holds that a release without a token ends now, or None if the caller may not release.
 
         A release that could mean several holds is only counted, and the result is empty. The release that completes the
@@ -213,7 +213,7 @@ class HoldOwners:
             return [holds.plain, self._open.lost], True
         return [holds.plain], False
 
-    def _own_hold(self, caller: HoldCaller) -> HoldDriver | None:
+    def _own_hold(self, caller: HoldCaller) -> HoldAttempt | None:
         """Returns the hold that certainly belongs to the caller, or None.
 
         For a caller that has made attempts, this is its latest admitted and unreleased hold. Any other caller gets its
@@ -227,7 +227,7 @@ class HoldOwners:
         is_only = holds.live_count == 1 and holds.last in holds.plain and holds.last not in holds.lost
         return holds.last if is_only and _attempted_at.get({}).get(parent, 0) >= holds.last_at else None
 
-    def shown(self) -> HoldDriver | None:
+    def shown(self) -> HoldAttempt | None:
         """Returns the hold that properties such as ``held`` describe for the current caller. It may have ended.
 
         This is the hold of the caller or of the task that started it. A caller without one keeps seeing the hold that
@@ -249,12 +249,12 @@ class HoldOwners:
         return hold
 
 
-def is_plain(hold: HoldDriver) -> bool:
+def is_plain(hold: HoldAttempt) -> bool:
     """Whether the hold comes from a successful ``acquire``, and no block will release it."""
     return hold.was_admitted and not hold.in_block
 
 
-def _admitted_or_first(holds: list[HoldDriver]) -> HoldDriver | None:
+def _admitted_or_first(holds: list[HoldAttempt]) -> HoldAttempt | None:
     """Returns the first unreleased hold, preferring one that was admitted to one that still waits."""
     first = next((each for each in holds if not each.is_released), None)
     return next((each for each in holds if each.was_admitted and not each.is_released), first)
@@ -272,11 +272,11 @@ class OpenBlocks:
         self._unknown_exits = 0
         """Number of these blocks that have exited without saying which they are."""
 
-    def add(self, block: Block, caller: HoldCaller, hold: HoldDriver) -> None:
+    def add(self, block: Block, caller: HoldCaller, hold: HoldAttempt) -> None:
         block.caller, block.hold, hold.in_block = caller, hold, True
         self._blocks[block] = None
 
-    def exit(self, block: Block, caller: HoldCaller) -> list[HoldDriver]:
+    def exit(self, block: Block, caller: HoldCaller) -> list[HoldAttempt]:
         """Records the exit of a block, and returns the holds to end.
 
         If the program calls ``__exit__`` directly, ``block`` was never entered, so the caller's innermost block exits
@@ -289,7 +289,7 @@ class OpenBlocks:
                 log.warning(AMBIGUOUS, entered[0].hold.claim)
         return self.remove(block)
 
-    def remove(self, block: Block) -> list[HoldDriver]:
+    def remove(self, block: Block) -> list[HoldAttempt]:
         """Removes ``block``, and returns the holds to end. Idempotent.
 
         If there have been as many unknown exits as there are other entered blocks, all of those have exited. They are

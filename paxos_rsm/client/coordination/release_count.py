@@ -8,20 +8,20 @@ import itertools
 from collections import OrderedDict
 from typing import NamedTuple
 
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.errors import LeaseLost
 
 moments = itertools.count(1)
 """A logical clock that orders attempts, additions to sets, and releases."""
 
 
-class HoldSet(OrderedDict[HoldDriver, int]):
+class HoldSet(OrderedDict[HoldAttempt, int]):
     """An ordered set of unreleased holds, which maps each to the logical time at which it was added.
 
     A hold removes itself when it is released. That happens on the event loop, so other threads iterate over a copy.
     """
 
-    def add(self, hold: HoldDriver) -> None:
+    def add(self, hold: HoldAttempt) -> None:
         if hold not in self:
             self[hold] = next(moments)
             hold.listed_in.append(self)
@@ -36,7 +36,7 @@ class CountedRelease(NamedTuple):
     sets: list[HoldSet]
     moment: int
 
-    def could_mean(self, hold: HoldDriver) -> bool:
+    def could_mean(self, hold: HoldAttempt) -> bool:
         """Whether ``hold`` is in one of the sets, and was already there at the time of this release."""
         return any(hold in each and each[hold] < self.moment for each in self.sets)
 
@@ -54,7 +54,7 @@ class ReleaseCount:
         self._meant = HoldSet()
         """The holds that the last count has found. Another count is useless until there are as many releases."""
 
-    def cancel_refused(self, hold: HoldDriver) -> None:
+    def cancel_refused(self, hold: HoldAttempt) -> None:
         """Stops counting the refused releases that could have meant ``hold``, which is now being released.
 
         This release may be the retry of a refused one. Counting both could end another caller's hold.
@@ -63,7 +63,7 @@ class ReleaseCount:
         if len(kept) < len(self.refused):
             self.refused, self._meant = kept, HoldSet()
 
-    def completed_by(self, last: CountedRelease) -> list[HoldDriver]:
+    def completed_by(self, last: CountedRelease) -> list[HoldAttempt]:
         """Returns the holds to end if the release ``last`` completes the count, and otherwise an empty list.
 
         The count is complete when there are as many releases as holds that they could mean. It is then reset, and the

@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 
 from paxos_rsm.client.coordination.acquisition import WARN_AGAIN_S
 from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
-from paxos_rsm.client.coordination.hold import AsyncHold, HoldDriver
+from paxos_rsm.client.coordination.hold import AsyncHold, HoldAttempt
 from paxos_rsm.client.coordination.hold_request import HoldRequest, owner_value
 from paxos_rsm.client.coordination.owners import this_caller
 from paxos_rsm.client.kv.commands import to_bytes
@@ -124,7 +124,7 @@ class Runner:
         self._task: asyncio.Task[None] | None = None
         self._grace: asyncio.TimerHandle | None = None
         """Set once the call is ending."""
-        self._running: dict[asyncio.Future[BaseException | None], HoldDriver] = {}
+        self._running: dict[asyncio.Future[BaseException | None], HoldAttempt] = {}
         """The outcome of each running call of ``work``, and its lock."""
         self._error: BaseException | None = None
 
@@ -133,12 +133,12 @@ class Runner:
         is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
         return not is_async and inspect.isroutine(function) and function.__name__ != "<lambda>"
 
-    def _call_work(self, lock: HoldDriver, *arguments: object) -> object:
+    def _call_work(self, lock: HoldAttempt, *arguments: object) -> object:
         """Calls ``work`` as the holder of ``lock``, so that it gets an error if it would wait for itself."""
         this_caller().add(lock)
         return self._work(*arguments)
 
-    def _start(self, arguments: tuple[object, ...], lock: HoldDriver, ended: Ended) -> Callable[[], object]:
+    def _start(self, arguments: tuple[object, ...], lock: HoldAttempt, ended: Ended) -> Callable[[], object]:
         """Starts ``work`` in a task. Returns a function that tells it to stop."""
 
         async def call() -> None:
@@ -217,9 +217,9 @@ class Runner:
             log.warning("the abandoned work of %s failed: %r", self._label, error, exc_info=error)
 
     @asynccontextmanager
-    async def lock(self, name: bytes, lease: AsyncLease | None = None) -> AsyncIterator[HoldDriver]:
+    async def lock(self, name: bytes, lease: AsyncLease | None = None) -> AsyncIterator[HoldAttempt]:
         """Holds the lock ``name`` during the block, with ``lease`` or a new one."""
-        lock = HoldDriver(replace(self._claim, name=name, lease=lease), self._owner)
+        lock = HoldAttempt(replace(self._claim, name=name, lease=lease), self._owner)
         lock.in_block = True
         await lock.acquire()
         try:
@@ -229,7 +229,7 @@ class Runner:
                 lock.abandon()  # the log has one line for the lease, and needs none for each of its locks
             await lock.end_block(None, raise_if_lost=False)
 
-    async def work(self, lock: HoldDriver, *arguments: object, interval_s: float | None = None) -> bool:
+    async def work(self, lock: HoldAttempt, *arguments: object, interval_s: float | None = None) -> bool:
         """Calls the user's ``work`` once under ``lock``. Returns True if it finished while the lock was held.
 
         If the lock is lost or this task is cancelled, tells ``work`` to stop, waits for it, and returns False. The

@@ -3,7 +3,7 @@
 from paxos_rsm.core.paxos.core import NodeCore
 from paxos_rsm.core.paxos.log import entry_bytes
 from paxos_rsm.core.paxos.messages import Accept, CatchUpReply, Nack, Prepare, Promise
-from paxos_rsm.core.paxos.read_leases import Holds
+from paxos_rsm.core.paxos.read_leases import LeasePromises
 from paxos_rsm.core.paxos.ready import WriteAccepted, WritePromise
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Batch, Entry, NodeId, Slot, are_frames
 from paxos_rsm.errors import InvariantViolation
@@ -18,7 +18,7 @@ class Acceptor:
     def __init__(self, core: NodeCore, promised: Ballot, earlier_hold_us: int = 0) -> None:
         self._core = core
         self.promised = promised
-        self.holds = Holds(core, earlier_hold_us)
+        self.lease_promises = LeasePromises(core, earlier_hold_us)
 
     def promise(self, ballot: Ballot) -> None:
         """Raises the promise and writes it. Raises InvariantViolation if it would go down."""
@@ -33,8 +33,8 @@ class Acceptor:
         if message.ballot < self.promised:
             self.refuse(sender, message.ballot)
             return False
-        self.holds.release(message.given_up)
-        if message.ballot > self.promised and self.holds.forbid_promise_to(sender):
+        self.lease_promises.release(message.given_up)
+        if message.ballot > self.promised and self.lease_promises.forbid_promise_to(sender):
             # A leader may serve reads on a lease that we have confirmed. The candidate asks again (read_leases.py).
             return False
         self.promise(message.ballot)
@@ -55,7 +55,7 @@ class Acceptor:
             return False
         if self._is_absurd(sender, message):
             return False
-        if message.slot in log.unreadable and message.slot <= log.marked_through:
+        if message.slot in log.unreadable and message.slot <= log.written_watermark:
             # The slot is decided, but its entry is damaged here, so this server fetches it. The proposal may have
             # another entry, and after a restart a vote for that would count as decided.
             return False

@@ -1,23 +1,24 @@
 """Leases on reads. An option, off by default: it saves most polls, but relies on bounded clock drift.
 
 A confirmed poll (reads.py) also lets the leader serve later reads for a while, the *lease*. The members that confirm it
-*hold*: they promise no other node's ballot for a while. The argument, for a leader L of ballot b and a configuration K:
+give a *lease promise*: for ``hold_us``, they promise no other node's ballot. The argument, for a leader L of ballot b
+and a configuration K:
 
 1. L serves a read on the lease at time t only if a phase-2 quorum Q of K has confirmed a poll that started at most
    *lease* before t on L's clock, K governs the next slot, and L has neither stepped down nor handed over since.
 2. Each member of Q had promised nothing above b when the poll arrived. From then on it promises to no node except L for
-   *hold* = lease x (1 + drift) on its own clock. This also keeps it from becoming a candidate itself.
+   ``hold_us`` = lease x (1 + drift) on its own clock. This also keeps it from becoming a candidate itself.
 3. A leader of a higher ballot decides nothing new before a phase-1 quorum P of K has promised it (rule 5). If the
    members change, this follows from rule 10, and L drops the lease when it decides a change itself. P and Q have a
-   member in common, which promises only after its hold. This is later than t, if during L's *lease* no member's clock
-   runs more than (1 + drift) times as fast as L's.
+   member in common, which promises only after its lease promise has ended. This is later than t, if during L's *lease*
+   no member's clock runs more than (1 + drift) times as fast as L's.
 4. So everything that was acknowledged before t was decided by L or before L, and is not above L's watermark at t. A
    read that had arrived by t may be served from that watermark, whenever this happens (rule 8).
 
 **The clock** must continue while a process is paused, which ticks do not. The driver reads it for each Ready, *after*
 everything that this Ready answers had arrived. This reading is the t above. A poll counts from the last reading before
-it was sent, a hold from the first reading after it was given. The latest reading decides whether a hold is over. So all
-inaccuracies are on the safe side.
+it was sent, a lease promise from the first reading after it was given. The latest reading decides whether a lease
+promise is over. So all inaccuracies are on the safe side.
 
 docs/adr/0013-leases-on-reads.md has restarts, hand-overs, and the consequences of a wrong clock.
 """
@@ -40,7 +41,7 @@ class LeaderLease:
 
     @property
     def asked_us(self) -> int:
-        """Microseconds for which members that confirm a poll are asked to hold. 0 asks for no hold."""
+        """Microseconds for which members that confirm a poll are asked for a lease promise. 0 asks for none."""
         return 0 if self._given_up else self._core.settings.read_hold_us
 
     def is_valid_at(self, clock_us: int) -> bool:
@@ -57,7 +58,7 @@ class LeaderLease:
         return 2 * (self._core.clock_us - self._begun) >= self._core.settings.read_lease_us
 
     def confirmed(self, begun: int, configuration: Configuration) -> None:
-        """Starts a lease: a quorum of ``configuration`` has confirmed a poll that started at ``begun``, and holds."""
+        """Starts a lease, once a quorum of ``configuration`` has given its promises to the poll from ``begun``."""
         if self._given_up or not self._core.settings.read_lease_us:
             return
         if configuration is not self._configuration or begun > self._begun:
@@ -75,27 +76,27 @@ class LeaderLease:
         self._configuration = None
 
 
-class Holds:
+class LeasePromises:
     """The acceptor's side: its promises to follow no other leader for a while."""
 
     def __init__(self, core: NodeCore, earlier_hold_us: int) -> None:
         self._core = core
         self._earlier_hold_us = earlier_hold_us
-        """The longest hold that an earlier process of this member may have given."""
+        """The longest lease promise that an earlier process of this member may have given."""
         self.need_clock = bool(earlier_hold_us or core.settings.read_lease_us)
-        """Whether there can be holds or leases. If not, :meth:`read_clock` need not be called."""
+        """Whether there can be lease promises or leases. If not, :meth:`read_clock` need not be called."""
         self._free_at: int | None = None if earlier_hold_us else 0
-        """When the holds of an earlier process are over. None until the clock was first read."""
+        """When the lease promises of an earlier process are over. None until the clock was first read."""
         self.given_up = NO_BALLOT
         """The highest ballot whose leader is known to have handed over."""
-        self._holds: dict[NodeId, tuple[Ballot, int]] = {}
-        """By leader: its highest ballot, and the end of the hold."""
+        self._given: dict[NodeId, tuple[Ballot, int]] = {}
+        """By leader: its highest ballot, and the end of the lease promise."""
         self._new: list[tuple[Ballot, int]] = []
-        """Holds given since the last reading of the clock. They count from the next one."""
+        """Lease promises given since the last reading of the clock. They count from the next one."""
 
     @property
     def are_new(self) -> bool:
-        """Whether a hold waits for a reading of the clock."""
+        """Whether a lease promise waits for a reading of the clock."""
         return bool(self._new)
 
     def read_clock(self, clock_us: int | None) -> None:
@@ -109,31 +110,31 @@ class Holds:
         if self._free_at is None:
             self._free_at = clock_us + self._earlier_hold_us
         for ballot, hold_us in self._new:
-            before, until = self._holds.get(ballot.node, (NO_BALLOT, 0))
-            self._holds[ballot.node] = max(ballot, before), max(until, clock_us + hold_us)
+            before, until = self._given.get(ballot.node, (NO_BALLOT, 0))
+            self._given[ballot.node] = max(ballot, before), max(until, clock_us + hold_us)
         self._new.clear()
 
     def give(self, ballot: Ballot, hold_us: int) -> bool:
-        """Holds for the leader of ``ballot``. Returns False if it does not ask, or asks for longer than allowed."""
+        """Promises to follow the leader of ``ballot``. Returns False if it does not ask, or asks for too long."""
         if not 0 < hold_us <= self._core.settings.read_hold_us:
             return False
         self._new.append((ballot, hold_us))
         return True
 
     def release(self, ballot: Ballot) -> None:
-        """Ends the holds for the leader of ``ballot``, up to that ballot. The leader has given up those leases."""
+        """Ends the promises to the leader of ``ballot``, up to that ballot. The leader has given up those leases."""
         self.given_up = max(self.given_up, ballot)
         self._new = [new for new in self._new if new[0].node != ballot.node or new[0] > ballot]
-        held = self._holds.get(ballot.node)
-        if held is not None and held[0] <= ballot:
-            del self._holds[ballot.node]
+        given = self._given.get(ballot.node)
+        if given is not None and given[0] <= ballot:
+            del self._given[ballot.node]
 
     def forbid_promise_to(self, candidate: NodeId) -> bool:
-        """Whether a hold for another node forbids to promise anything to ``candidate`` now."""
+        """Whether a lease promise to another node forbids to promise anything to ``candidate`` now."""
         if self._free_at is None or self._core.clock_us < self._free_at:
             return True
         if any(ballot.node != candidate for ballot, _ in self._new):
             return True
         clock_us = self._core.clock_us
         # A candidate has given up its own leadership, and so its lease, before it prepares again.
-        return any(node != candidate and clock_us < until for node, (_, until) in self._holds.items())
+        return any(node != candidate and clock_us < until for node, (_, until) in self._given.items())

@@ -48,7 +48,7 @@ class WriteDecided:
 
 @record
 class WriteDecidedThrough:
-    """Every slot up to ``slot`` is decided, as the log has it. Only ``Ready.with_marks`` waits for this write."""
+    """Every slot up to ``slot`` is decided, as the log has it. Only ``Ready.with_watermarks`` waits for this write."""
 
     slot: Slot
 
@@ -91,7 +91,7 @@ class Ready:
     writes: list[Write] = field(default_factory=list)
     messages: list[Envelope] = field(default_factory=list)
     messages_after_writes: list[Envelope] = field(default_factory=list)
-    with_marks: bool = False
+    with_watermarks: bool = False
     """Whether ``messages_after_writes`` also wait for every ``WriteDecidedThrough`` so far. They tell a removed member
     which slots are decided, and it may stop because of that."""
     decided: list[tuple[Slot, Entry]] = field(default_factory=list)

@@ -8,28 +8,28 @@ from paxos_rsm.core.paxos.types import Ballot
 from paxos_rsm.util.structs import record
 
 _UNSYNCED = frozenset([WriteDecidedThrough, WriteCompacted])
-"""Writes that need no sync, unless ``Ready.with_marks`` is set."""
+"""Writes that need no sync, unless ``Ready.with_watermarks`` is set."""
 
 
 @record
-class _HeldMessages:
+class _DeferredMessages:
     batch: int
     since_tick: int
     messages: list[Envelope]
 
 
 class DurabilityBarrier:
-    """Holds back promises and votes until they are on disk, so that a crash cannot undo what a peer was told.
+    """Defers promises and votes until they are on disk, so that a crash cannot undo what a peer was told.
 
     The writes of one turn form a numbered *batch*.
 
-    Invariant: held messages leave in order, and only once every earlier batch that needs a sync is durable.
+    Invariant: deferred messages leave in order, and only once every earlier batch that needs a sync is durable.
     """
 
     def __init__(self, promised: Ballot) -> None:
         """``promised`` is the acceptor's promise at startup, which is already on disk."""
         self.last_batch = self.durable_batch = self._must_be_durable = 0
-        self.held: deque[_HeldMessages] = deque()
+        self.deferred: deque[_DeferredMessages] = deque()
         self.durable_promise = self._written_promise = promised
         """The acceptor's promise on disk. The one in memory may be newer."""
         self._promise_by_batch: dict[int, Ballot] = {}
@@ -40,19 +40,19 @@ class DurabilityBarrier:
         ``promised`` is the acceptor's current promise. It becomes ``durable_promise`` once the batch is synced.
         """
         self.last_batch += 1
-        needs_sync = ready.with_marks or not _UNSYNCED.issuperset(map(type, ready.writes))
+        needs_sync = ready.with_watermarks or not _UNSYNCED.issuperset(map(type, ready.writes))
         if needs_sync:
             self._must_be_durable = self.last_batch
             if promised != self._written_promise:
                 self._promise_by_batch[self.last_batch] = self._written_promise = promised
         return needs_sync
 
-    def hold(self, messages: list[Envelope], now: int) -> bool:
-        """Holds messages until all earlier writes that need a sync are durable. ``now`` is the current tick.
+    def defer(self, messages: list[Envelope], now: int) -> bool:
+        """Defers messages until all earlier writes that need a sync are durable. ``now`` is the current tick.
 
         Returns True if they already are. The caller must then call :meth:`release` to get the messages.
         """
-        self.held.append(_HeldMessages(self._must_be_durable, now, messages))
+        self.deferred.append(_DeferredMessages(self._must_be_durable, now, messages))
         return self._must_be_durable <= self.durable_batch
 
     def release(self, batch: int) -> list[Envelope]:
@@ -61,6 +61,6 @@ class DurabilityBarrier:
         while self._promise_by_batch and (oldest := min(self._promise_by_batch)) <= batch:
             self.durable_promise = self._promise_by_batch.pop(oldest)
         messages: list[Envelope] = []
-        while self.held and self.held[0].batch <= self.durable_batch:
-            messages += self.held.popleft().messages
+        while self.deferred and self.deferred[0].batch <= self.durable_batch:
+            messages += self.deferred.popleft().messages
         return messages

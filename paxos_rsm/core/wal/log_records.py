@@ -7,7 +7,7 @@ Records start at multiples of 8 bytes. Little-endian::
      8  u64  number                    1, 2, 3...: consecutive in the whole log
     16  u64  durable_through           last record that was known to be synced when this one was written
     24  u32  previous_crc              checksum of the record before; of the first one: the salted seed
-    28  u32  flags                     bits 0-7: mask of the payload, 0 for none; bit 8: a mark, which has no content;
+    28  u32  flags                     bits 0-7: mask of the payload, 0 for none; bit 8: a sync proof, without content;
                                        bits 16-23: kind of the content (payloads.py)
     32  u64  slot
     40  u64  round of the ballot
@@ -44,12 +44,12 @@ from paxos_rsm.errors import InvariantViolation
 PAYLOAD_BYTES_MAX = 32 << 20
 """Maximum size of a payload. A record that is larger than a segment gets a separate one."""
 
-MARK = 0x100
-"""Flag of a mark: a record without content, whose ``durable_through`` proves that earlier records were synced."""
+SYNC_PROOF = 0x100
+"""Flag of a sync proof: a record without content, whose ``durable_through`` proves that earlier records were synced."""
 
 _MASK = 0xFF
 _KIND_SHIFT = 16
-_KNOWN_FLAGS = {1: MARK | _MASK, 2: MARK | _MASK | 0xFF << _KIND_SHIFT}
+_KNOWN_FLAGS = {1: SYNC_PROOF | _MASK, 2: SYNC_PROOF | _MASK | 0xFF << _KIND_SHIFT}
 
 _MAGIC = 0xE67852D3
 _HEADER_END = 0x9B5DA7C3
@@ -79,7 +79,7 @@ class Row(NamedTuple):
 
 
 NOTHING = Row(0, 0, 0, 0, b"")
-"""Content of a mark."""
+"""Content of a sync proof."""
 
 
 class Record(NamedTuple):
@@ -88,7 +88,7 @@ class Record(NamedTuple):
     number: int
     durable_through: int
     previous_crc: int
-    is_mark: bool
+    is_sync_proof: bool
     row: Row
     """Without a payload if that is invalid."""
     length: int
@@ -169,8 +169,8 @@ class RecordFormat:
             payload = self._mask(payload, flags & _MASK)
         slot, round_, node = slot_and_ballot or (0, 0, 0)
         row = Row(flags >> _KIND_SHIFT, slot, round_, node, payload)
-        is_mark = bool(flags & MARK)
-        return Record(number, durable_through, previous_crc, is_mark, row, length, crc, end, is_valid)
+        is_sync_proof = bool(flags & SYNC_PROOF)
+        return Record(number, durable_through, previous_crc, is_sync_proof, row, length, crc, end, is_valid)
 
     def damage(self, data: bytes, at: int) -> str | None:
         """Returns why an invalid record is damaged, or None if a torn write explains it. Needs the whole segment."""

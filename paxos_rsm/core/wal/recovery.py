@@ -86,7 +86,7 @@ class Tail:
     start: LogStart = WHOLE
     end: int = RECORDS_START
     next_number: int = 1
-    ends_in_mark: bool = False
+    ends_in_sync_proof: bool = False
     is_torn: bool = False
     rewrite: bytes = b""
     rewrite_start: int = RECORDS_START
@@ -141,7 +141,7 @@ class _SegmentReplay:
         self._next_number = 1 if is_whole else first.first_number
         self._previous_crc: int | None = RecordFormat(first.salt).seed if is_whole else first.previous_crc
         """Checksum of the last record of the segments so far; None if that record is damaged."""
-        self._ends_in_mark = False
+        self._ends_in_sync_proof = False
         self._unproven: deque[tuple[int, int]] = deque()
         """Numbers and offsets of the records in the present segment that may not have been synced."""
 
@@ -160,7 +160,7 @@ class _SegmentReplay:
         unproven = self._unproven = deque()
         for record in walk.records():
             content.newest_slot = max(content.newest_slot, self._take(record, walk))
-            self._ends_in_mark = record.is_mark
+            self._ends_in_sync_proof = record.is_sync_proof
             unproven.append((record.number, walk.end))
             while unproven and unproven[0][0] <= record.durable_through:
                 unproven.popleft()
@@ -172,7 +172,7 @@ class _SegmentReplay:
 
     def _take(self, record: Record, walk: SegmentWalk) -> Slot:
         """Applies a record. Returns the slot of its entry, or 0 if it has none."""
-        if record.is_valid and record.is_mark:
+        if record.is_valid and record.is_sync_proof:
             return 0
         try:
             write = decode_write(record.row) if record.is_valid else salvage_header(record)
@@ -194,7 +194,7 @@ class _SegmentReplay:
             end=walk.end,
             next_number=walk.next_number,
             previous_crc=walk.previous_crc,
-            ends_in_mark=self._ends_in_mark,
+            ends_in_sync_proof=self._ends_in_sync_proof,
             # Nonzero bytes follow the last record.
             is_torn=not walk.data.endswith(bytes(len(walk.data) - walk.end)),
             rewrite=walk.data[start : walk.end],

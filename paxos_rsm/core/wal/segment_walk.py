@@ -85,7 +85,7 @@ class SegmentWalk:
         if self._following is None and self._format.loss(self.data, self.end, record.number) is None:
             return False
         try:
-            return salvage_header(record) is not None or record.is_mark
+            return salvage_header(record) is not None or record.is_sync_proof
         except ValueError as error:
             raise self.damaged(str(error)) from error
 

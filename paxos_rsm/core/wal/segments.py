@@ -4,7 +4,7 @@ The log is a directory of segment files (headers.py) with records (log_records.p
 (payloads.py).
 
 - *Each record has the number of the last synced one* (``durable_through``), so each group proves that the one before
-  was synced. An orderly close appends a mark, an empty record, which proves the last group.
+  was synced. An orderly close appends a sync proof, an empty record, which proves the last group.
 - *A record never spans two segments; a group may.* The full segment is synced, the new one becomes durable, then the
   seal of the full one. Only then is the new one written to. So data in a later segment proves everything before it.
 - *Segments are preallocated, and zeros are written ahead of the records*, so that a sync changes no metadata.
@@ -53,7 +53,14 @@ from paxos_rsm.core.wal.headers import (
     segment_name,
 )
 from paxos_rsm.core.wal.kept_writes import KeptWrites
-from paxos_rsm.core.wal.log_records import MARK, NOTHING, PAYLOAD_BYTES_MAX, RecordFormat, Row, record_bytes
+from paxos_rsm.core.wal.log_records import (
+    NOTHING,
+    PAYLOAD_BYTES_MAX,
+    SYNC_PROOF,
+    RecordFormat,
+    Row,
+    record_bytes,
+)
 from paxos_rsm.core.wal.lost_files import finish_rewrite, is_segment_whole, rewrite_log, rewritten_bytes
 from paxos_rsm.core.wal.payloads import encode_write
 from paxos_rsm.core.wal.recovery import WHAT_TO_DO, SegmentContent, Tail, read_log, segment_sequences
@@ -115,11 +122,11 @@ class SegmentLog:
         self._next_number = tail.next_number
         self._previous_crc = tail.previous_crc
         self._durable_through = tail.next_number - 1
-        self.durable_record = self._durable_through - tail.ends_in_mark
-        """Number of the last durable record, not counting a final mark. Never decreases. Any thread may read it."""
+        self.durable_record = self._durable_through - tail.ends_in_sync_proof
+        """Number of the last durable record, except a final sync proof. Never decreases. Any thread may read it."""
         self._end = tail.end
         self._zeros_end = tail.end
-        self._ends_in_mark = tail.ends_in_mark
+        self._ends_in_sync_proof = tail.ends_in_sync_proof
         self._limit = 0 if tail.is_torn or tail.header.version != VERSION else tail.header.capacity
         """Offset up to which the open segment takes records."""
 
@@ -201,7 +208,7 @@ class SegmentLog:
             self._fail("syncing", error)
 
     def close(self) -> None:
-        """Appends a mark that proves the last group, syncs, and closes the file. After an error, it only closes."""
+        """Appends a sync proof for the last group, syncs, and closes the file. After an error, it only closes."""
         file, has_failed = self._file, self._failure is not None
         if file is None:
             return
@@ -211,9 +218,9 @@ class SegmentLog:
                     self._sync()
                     self.wait_for_space = lambda: False
                     try:
-                        self._leave_mark()
+                        self._append_sync_proof()
                     except OSError as error:
-                        if not is_no_space(error):  # a missing mark does no harm
+                        if not is_no_space(error):  # a missing sync proof does no harm
                             raise
         finally:
             file.close()
@@ -276,7 +283,7 @@ class SegmentLog:
                 content = self._contents[-1]
                 content.newest_slot = max(content.newest_slot, write.slot)
         if parts:
-            self._ends_in_mark = False
+            self._ends_in_sync_proof = False
             self._write(parts, end)
 
     def _write(self, parts: list[bytes], end: int) -> None:
@@ -295,18 +302,18 @@ class SegmentLog:
         if self._durable_through < last:
             self._open_file().fdatasync()
             self._durable_through = last
-            self.durable_record = last - self._ends_in_mark
+            self.durable_record = last - self._ends_in_sync_proof
 
-    def _leave_mark(self) -> None:
-        """Appends a mark that proves the last sync. Not if the segment is full: the next group proves it then."""
+    def _append_sync_proof(self) -> None:
+        """Proves the last sync with an empty record. If the segment is full, the next group proves it instead."""
         fits = self._end + record_bytes(0) <= self._limit
-        if fits and self._next_number > 1 and not self._ends_in_mark:
+        if fits and self._next_number > 1 and not self._ends_in_sync_proof:
             parts: list[bytes] = []
             self._previous_crc = self._format.encode(
-                parts, NOTHING, self._next_number, self._durable_through, self._previous_crc, MARK
+                parts, NOTHING, self._next_number, self._durable_through, self._previous_crc, SYNC_PROOF
             )
             self._next_number += 1
-            self._ends_in_mark = True
+            self._ends_in_sync_proof = True
             self._write(parts, self._end + record_bytes(0))
             self._sync()
 

@@ -159,7 +159,7 @@ class CheckedLoop(ReplicaLoop):
         if self._env.trace is not None:
             self._env.log(f"n{host.number} has written batch {batch}")
         super()._durable(batch)
-        if host.exposure is not None and not self.held_batch:
+        if host.exposure is not None and not self.deferred_batch:
             host.exposure.released(batch)
 
     def says(self, envelopes: list[Envelope]) -> None:

@@ -72,7 +72,7 @@ class ReadLeaseChecks:
         now = self._env.now
         # In forbid_promise_to, node 0 stands for a candidate that has no hold.
         must_hold = any(now < until for _, until in self._holds[node.me].values())
-        if must_hold and not node.acceptor.holds.forbid_promise_to(0) and not is_corrupted:
+        if must_hold and not node.acceptor.lease_promises.forbid_promise_to(0) and not is_corrupted:
             raise Broken("8", f"{node.me:x} has confirmed a read lease, and does not hold any more")
         configuration = node.configuration
         if configuration is None or not node.proposer.leading:

@@ -37,7 +37,7 @@ FIELDS = {
         unused="_others _others_of",
     ),
     "SlotLog": Fields(
-        "slots undecided max_slot decided_through released_through compacted_through unreadable marked_through "
+        "slots undecided max_slot decided_through released_through compacted_through unreadable written_watermark "
         "waits_for_state",
         constant="releases_on_request unapplied_slots",
     ),
@@ -61,7 +61,7 @@ FIELDS = {
     "Leading": Fields(
         "ballot _promised_by _governed is_outgrown _first recovery_end _recovered _change _waiting _waiting_bytes "
         "is_paused next_slot in_flight _changed_in _announced",
-        constant="_core _acceptor _decisions make_first holds_bulk",
+        constant="_core _acceptor _decisions make_first defers_bulk",
         unused="queued_count acked _proposed_at _decided_at",
     ),
     "Proposal": Fields("entry acks decided", unused="proposed_at sent_at"),

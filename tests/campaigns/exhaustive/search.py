@@ -70,7 +70,7 @@ class Automata:
 
     def __init__(self, scope):
         self._scope = scope
-        self._ignored = {"marked_through"} if not scope.crashes else set()
+        self._ignored = {"written_watermark"} if not scope.crashes else set()
         if "CatchUp" in scope.lost:
             self._ignored |= {"_requests", "_silent_peer"}
         self._numbers = {}

@@ -40,7 +40,7 @@ def archives(name, record):
 
 data = archives(SERVICE_ARCHIVE, record_service)
 format_2 = archives(FORMAT_2_ARCHIVE, record_format_2)
-with_marks = archives(MARKS_ARCHIVE, record_marks)
+with_watermarks = archives(MARKS_ARCHIVE, record_marks)
 
 
 def check_guests(server):
@@ -81,9 +81,9 @@ def test_ids_error_details_and_the_keys_of_callers_are_kept(new_cluster, format_
     assert [(each.owner, each.hook) for each in coats] == [("ann", 0), ("bob", 0)] * 3
 
 
-def test_a_log_with_marks_replays_to_the_same_ids_and_times(new_cluster, with_marks):
-    cluster = started(new_cluster(3, directory=with_marks / "service", machine=service_marks.MACHINE))
-    recorded = json.loads((with_marks / "results.json").read_text())
+def test_a_log_with_marks_replays_to_the_same_ids_and_times(new_cluster, with_watermarks):
+    cluster = started(new_cluster(3, directory=with_watermarks / "service", machine=service_marks.MACHINE))
+    recorded = json.loads((with_watermarks / "results.json").read_text())
     assert [line.split()[0] for line in recorded[-3:]] == ["after", "fine", "towing"]
     for server in cluster:
         assert service_marks.tickets(server.endpoint) == recorded

@@ -154,7 +154,8 @@ class Comparison:
             if not theirs:
                 continue
             votes = Counter(theirs.values())
-            votes[mine] += self._me in voters  # a learner's own digest does not count
+            if self._me in voters:  # a learner's own digest does not count
+                votes[mine] += 1
             digest, count = votes.most_common(1)[0]
             if 2 * count > len(voters):
                 if digest != mine:

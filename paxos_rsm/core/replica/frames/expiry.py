@@ -92,12 +92,12 @@ class Expiry:
         machine: SessionMachine,
         lag_ticks: int = 0,
         attached: Container[int] = (),
-        held: Container[int] = (),
+        deferred: Container[int] = (),
     ) -> list[bytes]:
         """Checks the sessions about once a second, and returns an Expire frame for each that has timed out.
 
         ``lag_ticks`` (see :class:`Backlog`) do not count as silence. Sessions never time out while they are
-        ``attached`` to this server or ``held`` in the gate. A server that does not lead resets all timeouts.
+        ``attached`` to this server or ``deferred`` in the gate. A server that does not lead resets all timeouts.
         """
         if not leading:
             self._seen = {}
@@ -110,7 +110,7 @@ class Expiry:
         frames: list[bytes] = []
         for info in machine.sessions():
             last, slot = self._seen.get(info.session), info.last_active_slot
-            if last is None or last.slot != slot or info.session in attached or info.session in held:
+            if last is None or last.slot != slot or info.session in attached or info.session in deferred:
                 last = _LastActivity(slot, now)
             elif (now - lag_ticks - last.tick) * self._tick_ms >= info.timeout_ms:
                 frames.append(encode_frame(Frame(expire=Expire(info.session, info.last_seq))))

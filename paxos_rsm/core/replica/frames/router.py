@@ -19,7 +19,7 @@ only the *line* of frames to send next. After a change of leader:
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from paxos_rsm.core.codec.frames import MARK
+from paxos_rsm.core.codec.frames import DIGEST_POINT
 from paxos_rsm.core.paxos.messages import BULK_BYTES, Forward
 from paxos_rsm.core.paxos.types import NodeId, Route
 from paxos_rsm.core.replica.frames.local_sessions import LocalSessions
@@ -134,14 +134,14 @@ class FrameRouter:
     def _log_time_before(self, forwarded: Sequence[bytes]) -> None:
         """Proposes a leader's notice. Its time ends deadlines, so they must not count from a follower's earlier one.
 
-        A huge frame gets none, because it may fit only into an empty queue. The start of its batch got one. A mark
-        gets none, because a notice can raise the version of an idle machine, and so prevent a rollback of its code.
+        A huge frame gets none, because it may fit only into an empty queue. The start of its batch got one. A digest
+        point gets none, because a notice can raise the version of an idle machine, and so prevent a rollback.
         """
         node, notices = self._node, self._notices
         if notices is not None and node.leadership and self._can_make_notice():
             is_huge = bool(forwarded) and len(forwarded[0]) > node.settings.waiting_bytes_max // 2
-            is_mark = all(each == MARK for each in forwarded)
-            if not is_huge and not is_mark and notices.must_precede(forwarded):
+            is_digest_point = all(each == DIGEST_POINT for each in forwarded)
+            if not is_huge and not is_digest_point and notices.must_precede(forwarded):
                 node.propose([member_frame(notices.make())])
 
     def _can_make_notice(self) -> bool:

@@ -7,7 +7,7 @@
              |       +--------------- stale ----------------+
              +--> all other frames pass
 
-The gate holds the commands that need an effect, and all later commands of the same sessions. A round begins when the
+The gate defers the commands that need an effect, and all later commands of the same sessions. A round begins when the
 previous one is applied, so its effects are computed from the state that they will meet. Safety does not depend on that,
 because servers check each effect when they apply it (``machines/effects.py``). A wrong prediction only costs a round.
 
@@ -24,7 +24,7 @@ from itertools import islice
 from paxos_rsm.core.codec.frames import decode_frame, effects_field, timeouts_frame
 from paxos_rsm.core.paxos.leading import LeaderView
 from paxos_rsm.core.paxos.types import Slot
-from paxos_rsm.core.replica.kinds.held_work import HeldCommands, HeldTimeouts
+from paxos_rsm.core.replica.kinds.deferred_work import DeferredCommands, DeferredTimeouts
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.core.replica.timing.notices import Notices, has_new_form, leader_frames
 from paxos_rsm.core.wal.log_records import PAYLOAD_BYTES_MAX
@@ -62,7 +62,7 @@ class RoundShare:
 
 
 class Gate:
-    """Holds the commands of replicated objects at the leader until their effects are computed.
+    """Defers the commands of replicated objects at the leader until their effects are computed.
 
     Only the leader runs these commands, and all servers apply the logged effects. A *round* is one batch of commands
     that are executed and then proposed. Each leadership has a new gate. Invariants:
@@ -96,11 +96,11 @@ class Gate:
         self._settings = settings
         self._draw_seed = draw_seed
         self._ask_turn = ask_turn
-        self._commands: dict[int, HeldCommands] = {}
-        self._timeouts = HeldTimeouts()
-        self._held_bytes = 0
-        """The size of the held commands. It may be too high, and is counted again at the limit."""
-        self.held_sessions: dict[int, None] = {}
+        self._commands: dict[int, DeferredCommands] = {}
+        self._timeouts = DeferredTimeouts()
+        self._deferred_bytes = 0
+        """The size of the deferred commands. It may be too high, and is counted again at the limit."""
+        self.deferred_sessions: dict[int, None] = {}
         """The sessions with work that waits or is in the current round, in the order of their turns."""
         self._passed: list[bytes] = []
         """Frames for the leader's queue, in order."""
@@ -140,7 +140,7 @@ class Gate:
                 and (needs_effect or frame.session in self._commands)
                 and not self._is_executed(frame)
             ):
-                self._hold(frame, needs_effect)
+                self._defer(frame, needs_effect)
             else:
                 self._passed.append(data)
         return len(frames)
@@ -164,33 +164,33 @@ class Gate:
             self._passed.append(timeouts_frame(passing))
         if len(passing) < len(timeouts):
             self._timeouts.add([*filter(self._machine.needs_effect, timeouts)])
-            self.held_sessions.setdefault(TIMEOUTS)
+            self.deferred_sessions.setdefault(TIMEOUTS)
 
-    def _hold(self, frame: Frame, needs_effect: bool) -> None:
-        """Holds the commands of a frame for a later round.
+    def _defer(self, frame: Frame, needs_effect: bool) -> None:
+        """Defers the commands of a frame for a later round.
 
         A full gate drops them and keeps only a probe. The probe later reveals the gap, so their server resends them.
         """
         session = frame.session
         if session not in self._commands:
-            self._commands[session] = HeldCommands(session, self._settings.frame_bytes_max * 3 // 4)
-            self.held_sessions[session] = None
-        held = self._commands[session]
+            self._commands[session] = DeferredCommands(session, self._settings.frame_bytes_max * 3 // 4)
+            self.deferred_sessions[session] = None
+        deferred = self._commands[session]
         # A session's first frame always fits. Its server would ignore a second report of the same gap.
-        is_first = not held or frame.first_seq < held.first_seq
+        is_first = not deferred or frame.first_seq < deferred.first_seq
         if frame.commands and (is_first or self._has_capacity()):
-            held.add(frame, needs_effect=needs_effect)
-            self._held_bytes += sum(map(len, frame.commands))
+            deferred.add(frame, needs_effect=needs_effect)
+            self._deferred_bytes += sum(map(len, frame.commands))
         else:
-            held.add_probe(frame)
+            deferred.add_probe(frame)
         self._release(session)
 
     def _has_capacity(self) -> bool:
-        """Whether the held commands are within the byte limit. Recounts them if the running estimate exceeds it."""
+        """Whether the deferred commands are within the byte limit. Recounts them if the running estimate exceeds it."""
         bytes_max = self._settings.pending_bytes_max
-        if self._held_bytes > bytes_max:
-            self._held_bytes = sum(held.size_bytes for held in self._commands.values())
-        return self._held_bytes <= bytes_max
+        if self._deferred_bytes > bytes_max:
+            self._deferred_bytes = sum(deferred.size_bytes for deferred in self._commands.values())
+        return self._deferred_bytes <= bytes_max
 
     def _next_seq(self, session: int) -> int:
         """Returns the sequence number of the session's first unapplied command, or 0 for an unknown session."""
@@ -198,16 +198,16 @@ class Gate:
         return 0 if info is None else info.last_seq + 1
 
     def _release(self, session: int) -> None:
-        """Passes on those of a session's held commands that need not wait for a round.
+        """Passes on those of a session's deferred commands that need not wait for a round.
 
         Commands that are already applied always pass, because logging them again delivers their results. The rest pass
         if none of them needs an effect and the session is not in the current round.
         """
-        held = self._commands[session]
-        self._passed += held.take_below(self._next_seq(session))
-        if not held.has_calls and session not in self._round:
-            self._passed += held.take_all()
-            del self._commands[session], self.held_sessions[session]
+        deferred = self._commands[session]
+        self._passed += deferred.take_below(self._next_seq(session))
+        if not deferred.has_calls and session not in self._round:
+            self._passed += deferred.take_all()
+            del self._commands[session], self.deferred_sessions[session]
 
     def note_stale(self, session: int) -> None:
         """Notes that a frame of this session was stale when it was applied, so that the gate repeats it."""
@@ -216,7 +216,7 @@ class Gate:
     @property
     def needs_turn(self) -> bool:
         """Whether a turn is needed to end the applied round or to begin another one."""
-        if self._phase is RoundPhase.APPLIED and not (self.held_sessions or self._is_notice_due):
+        if self._phase is RoundPhase.APPLIED and not (self.deferred_sessions or self._is_notice_due):
             return False
         return self._is_applied
 
@@ -231,7 +231,7 @@ class Gate:
         if self._is_applied:
             if self._phase is RoundPhase.PROPOSED:
                 self._end_round()
-            if self.held_sessions:
+            if self.deferred_sessions:
                 self._begin_round()
             elif self._is_notice_due:
                 frames, has_form = self._notice(self._take_time())
@@ -273,7 +273,7 @@ class Gate:
         work: list[Work] = []
         joined: list[int] = []  # indexes of the commands that share a frame with the command before them
         size_bytes = 0
-        for session in self.held_sessions:
+        for session in self.deferred_sessions:
             if len(work) >= ROUND_COMMANDS or size_bytes >= self._settings.frame_bytes_max:
                 break
             share = self._round[session] = self._share_of(session)
@@ -303,15 +303,17 @@ class Gate:
         """
         if session == TIMEOUTS:
             return RoundShare(session, 0, self._timeouts.peek())
-        held, next_seq = self._commands[session], self._next_seq(session)
-        self._passed += held.take_below(next_seq)
-        return RoundShare(session, held.first_seq, held.peek() if held.first_seq == next_seq else ())
+        deferred, next_seq = self._commands[session], self._next_seq(session)
+        self._passed += deferred.take_below(next_seq)
+        return RoundShare(
+            session, deferred.first_seq, deferred.peek() if deferred.first_seq == next_seq else ()
+        )
 
     def _propose(self, effects: Sequence[bytes]) -> None:
         """Queues the executed commands with their effects for the log, in one frame per session.
 
-        ``effects`` may cover only the beginning of the round's work, and the rest stays held. Sessions that were served
-        move to the back of the line.
+        ``effects`` may cover only the beginning of the round's work, and the rest stays deferred. Sessions that were
+        served move to the back of the line.
         """
         remaining, shares, self._round = iter(effects), self._round, {}
         for session, share in shares.items():
@@ -324,14 +326,14 @@ class Gate:
             else:
                 self._passed += self._commands[session].take(share.first_seq, work, own_effects)
             self._round[session] = RoundShare(session, share.first_seq, work)
-            self.held_sessions[session] = self.held_sessions.pop(session)
+            self.deferred_sessions[session] = self.deferred_sessions.pop(session)
         self._await_passed()
         self._ask_turn()
 
     def _end_round(self) -> None:
         """Finishes an applied round, and releases the sessions that need no further one.
 
-        Work whose effects were stale (computed from an outdated state) is held again, so that a later round repeats it.
+        Work whose effects were stale (computed from an outdated state) is deferred again, for a later round.
         """
         shares, self._round, self._phase = self._round, {}, RoundPhase.APPLIED
         for session, share in shares.items():
@@ -341,13 +343,13 @@ class Gate:
                 if again:
                     self._timeouts.put_first(again)
                 if not self._timeouts:
-                    del self.held_sessions[session]
+                    del self.deferred_sessions[session]
                 continue
-            held = self._commands[session]
+            deferred = self._commands[session]
             if again:
-                held.put(share.first_seq, again)
-            elif not share.work and held.first_seq == share.first_seq > self._next_seq(session):
+                deferred.put(share.first_seq, again)
+            elif not share.work and deferred.first_seq == share.first_seq > self._next_seq(session):
                 # The log has reported a gap, so the server resends everything. Or the session has ended.
-                del self._commands[session], self.held_sessions[session]
+                del self._commands[session], self.deferred_sessions[session]
                 continue
             self._release(session)

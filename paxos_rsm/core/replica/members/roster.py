@@ -68,7 +68,8 @@ class Roster:
         if route is not None and (before is None or before.leader != route.leader):
             if route.ballot > self._last_leader_ballot:
                 self.leader_changes += 1
-                self.failovers += self._last_leader_ballot > self._node.handed_over_ballot
+                if self._last_leader_ballot > self._node.handed_over_ballot:
+                    self.failovers += 1
             else:  # no election has taken place
                 self.leader_losses += 1
         if route is not None:

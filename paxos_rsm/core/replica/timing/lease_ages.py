@@ -14,7 +14,7 @@ from paxos_rsm.machines.internal import COLLIDING_LEASE
 from paxos_rsm.util.structs import record
 
 PRECISION = 50
-"""Merging marks costs a lease less than 1/PRECISION of its age. It keeps the checkpoints of many leases small."""
+"""Merging samples costs a lease less than 1/PRECISION of its age. It keeps the checkpoints of many leases small."""
 PAIR = Struct(">QQ")  # arming, age in milliseconds
 
 
@@ -32,7 +32,7 @@ class AgeRules:
         return duration_ms >= self.long_ms and 0 < timer < COLLIDING_LEASE // 2
 
 
-class _AgeMark(NamedTuple):
+class _AgeSample(NamedTuple):
     """No long lease with an arming up to ``armed`` is restarted after ``tick``, which may precede this process."""
 
     armed: int
@@ -44,7 +44,7 @@ class LeaseAges:
 
     Invariants:
 
-    - The marks ascend. A lease counts from the first mark that covers its arming, so dropping a mark only delays it.
+    - The samples ascend. A lease counts from the first sample that covers its arming, so dropping one only delays it.
     - An age grows only with the ticks of this leadership.
     """
 
@@ -52,30 +52,30 @@ class LeaseAges:
         """Continues from ``checkpoint`` as if it had been made at the tick ``now``. Ignores a malformed one."""
         self._tick_ms = tick_ms
         pairs = () if len(checkpoint) % PAIR.size else PAIR.iter_unpack(checkpoint)
-        self._inherited = [_AgeMark(armed, now - age_ms // tick_ms) for armed, age_ms in pairs]
-        """The marks of earlier leaders. They are not merged, so that a lease's remaining time never grows."""
-        self._marks = self._inherited
+        self._inherited = [_AgeSample(armed, now - age_ms // tick_ms) for armed, age_ms in pairs]
+        """The samples of earlier leaders. They are not merged, so that a lease's remaining time never grows."""
+        self._samples = self._inherited
 
     def began_at(self, armed: int, latest: int) -> int:
         """Returns the tick from which a long lease with this arming counts, at most ``latest``."""
         at = bisect_left(self._inherited, (armed,))
         return min(self._inherited[at].tick, latest) if at < len(self._inherited) else latest
 
-    def mark(self, armings: Iterable[int], now: int) -> None:
-        """Marks the armings of all long leases, at least one. The caller must never restart them afterwards.
+    def sample(self, armings: Iterable[int], now: int) -> None:
+        """Samples the armings of all long leases, at least one. The caller must never restart them afterwards.
 
-        Drops the marks from which no lease counts, and merges those of nearly the same age.
+        Drops the samples from which no lease counts, and merges those of nearly the same age.
         """
         ordered, covered = sorted(armings), 0
-        marks: list[_AgeMark] = []
-        for mark in [*self._marks, _AgeMark(ordered[-1], now)]:
-            if (count := bisect_right(ordered, mark.armed)) > covered:
+        samples: list[_AgeSample] = []
+        for sample in [*self._samples, _AgeSample(ordered[-1], now)]:
+            if (count := bisect_right(ordered, sample.armed)) > covered:
                 covered = count
-                if len(marks) > 1 and (mark.tick - marks[-2].tick) * PRECISION < now - mark.tick:
-                    marks.pop()
-                marks.append(mark)
-        self._marks = marks
+                if len(samples) > 1 and (sample.tick - samples[-2].tick) * PRECISION < now - sample.tick:
+                    samples.pop()
+                samples.append(sample)
+        self._samples = samples
 
     def checkpoint(self, now: int) -> bytes:
-        """Encodes the marks with their ages at the tick ``now``."""
-        return b"".join(PAIR.pack(armed, max(0, now - tick) * self._tick_ms) for armed, tick in self._marks)
+        """Encodes the samples with their ages at the tick ``now``."""
+        return b"".join(PAIR.pack(armed, max(0, now - tick) * self._tick_ms) for armed, tick in self._samples)

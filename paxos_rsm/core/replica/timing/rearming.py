@@ -88,7 +88,7 @@ class Rearming:
             self._finish()
             if leadership is not None:
                 self._step, self._awaited = _Step.RECOVERING, leadership.recovery_end
-                self._node.hold_bulk(True)
+                self._node.defer_bulk(True)
         if leadership is None or not self.needs_turn:
             return
         self._timers.note_leader(leadership.ballot, True, self._machine)
@@ -96,9 +96,9 @@ class Rearming:
             self._step, caller = _Step.QUEUED, self.leases.required_caller()
             self._node.propose_first(lambda slot: self._entry(slot, commands, caller))
             # On slow links, the poll for the postponed renewals must precede the bulk data, too.
-            self._node.hold_bulk(self._node.has_slow_links)
+            self._node.defer_bulk(self._node.has_slow_links)
         else:
-            self._node.hold_bulk(False)
+            self._node.defer_bulk(False)
             self._finish()
 
     def _entry(self, slot: Slot, commands: Sequence[bytes], caller: Caller | None) -> Batch:

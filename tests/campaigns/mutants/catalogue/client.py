@@ -72,7 +72,7 @@ CLIENT = (
     ),
     Mutant(
         name="released-lock-keeps-its-lease-busy",
-        at="client.coordination.hold:HoldDriver._forget",
+        at="client.coordination.hold:HoldAttempt._forget",
         old="del turns[self]",
         new="return",
         rule="a lock can be acquired again after a release",

@@ -149,7 +149,7 @@ EFFECTS = (
     Mutant(
         name="sessions-take-no-turns",
         at="core.replica.kinds.gate:Gate._propose",
-        old="self.held_sessions[session] = self.held_sessions.pop(session)",
+        old="self.deferred_sessions[session] = self.deferred_sessions.pop(session)",
         new="pass",
         tests=(GATE_TESTS,),
         rule=BOUNDED,

@@ -61,12 +61,12 @@ PROMISES = (
     ),
     Mutant(
         name="reply-before-the-write",
-        at="core.replica.durability:DurabilityBarrier.hold",
+        at="core.replica.durability:DurabilityBarrier.defer",
         old="self._must_be_durable,",
         new="0,",
         also=(
             Edit(
-                "core.replica.durability:DurabilityBarrier.hold",
+                "core.replica.durability:DurabilityBarrier.defer",
                 "self._must_be_durable <= self.durable_batch",
                 "True",
             ),
@@ -76,7 +76,7 @@ PROMISES = (
     ),
     Mutant(
         name="reply-one-batch-early",
-        at="core.replica.durability:DurabilityBarrier.hold",
+        at="core.replica.durability:DurabilityBarrier.defer",
         old="self._must_be_durable, now",
         new="self._must_be_durable - 1, now",
         rule="rule 4",

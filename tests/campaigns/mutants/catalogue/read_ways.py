@@ -71,7 +71,7 @@ READ_WAYS = (
     Mutant(
         name="who-holds-stands",
         at="core.paxos.node:Node.start_election",
-        old="self.acceptor.holds.forbid_promise_to(self.me)",
+        old="self.acceptor.lease_promises.forbid_promise_to(self.me)",
         new="False",
         rule="rule 8",
         why="a member that holds for a leader starts an election, and promises its own ballot",

@@ -79,10 +79,10 @@ def test_waiting_for_a_disk_is_work_but_a_freeze_is_not(member, off_cpu_s, pause
 def test_nothing_runs_during_a_restore_or_after_it_was_forgotten(member):
     member.lanes.forget(member.add("gone", StreamLane.FIRST_RUN))
     member.add("list", StreamLane.LONG_LIST)
-    member.lanes.hold(True)
+    member.lanes.defer(True)
     member.run(1)
     assert (member.order, member.due) == ([], [])
-    member.lanes.hold(False)
+    member.lanes.defer(False)
     member.run(1)
     assert (member.order, member.due) == (["list"], [])
 

@@ -17,7 +17,7 @@ import pytest
 from paxos_rsm import AsyncClient, InvalidArgument, LeaseLost
 from paxos_rsm.client.coordination import hold_machine
 from paxos_rsm.client.coordination.blocks import Block
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.hold_machine import Action, Event, HoldMachine, State
 from paxos_rsm.client.coordination.lock_state import LockState
 from paxos_rsm.client.coordination.owners import HoldCaller, _lineage, this_caller
@@ -97,7 +97,7 @@ class World(NamedTuple):
         return World(tuple(parties), self.faults_left, tuple(each for each in self.queue if each != who))
 
     def keys(self):
-        return [SimpleNamespace(who=each, value=self.parties[each].rule.mark) for each in self.queue]
+        return [SimpleNamespace(who=each, value=self.parties[each].rule.suffix) for each in self.queue]
 
     def is_blocked(self, who):
         ahead = self.keys()[: self.queue.index(who) if who in self.queue else None]
@@ -284,7 +284,7 @@ def test_no_interleaving_of_three_contenders_breaks_an_invariant(scenario):
 # ---- three callers: the real lock object and its owners, with holds that need no store ------------------------
 
 
-class OfflineHold(HoldDriver):
+class OfflineHold(HoldAttempt):
     def start(self, timeout_s=None, *, waits=True):
         self._machine.state = State.WAITING
 
@@ -310,7 +310,7 @@ class Owned:
 
     owner: int
     block: Block | None
-    hold: HoldDriver
+    hold: HoldAttempt
     has_exited: bool = False
 
     @property
@@ -563,7 +563,7 @@ MACHINE = "client.coordination.hold_machine:HoldMachine._transition"
 RULE = "locking.admission:Admission.admitted"
 RELEASE = "client.coordination.owners:HoldOwners.to_release"
 PLAIN = "client.coordination.owners:HoldOwners.begin"
-REPLACE = "client.coordination.hold:HoldDriver.replace"
+REPLACE = "client.coordination.hold:HoldAttempt.replace"
 EXIT = "client.coordination.owners:OpenBlocks.remove"
 BUGS = [
     ("invariant 2", MACHINE, "return state, Action.REMOVE", "return State.ENDED, Action.FORGET"),

@@ -13,7 +13,7 @@ import pytest
 
 from paxos_rsm import Busy, Client, InvalidArgument, LeaseLost
 from paxos_rsm.client.coordination import owners
-from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.client.coordination.hold import HoldAttempt
 from tests.stage import settle, simulated
 from tests.unit.client.programs import in_thread
 from tests.unit.client.threads import run
@@ -674,7 +674,7 @@ async def test_releases_without_tokens_take_linear_work(kv, stage, monkeypatch, 
         return len(lookups)
 
     lookups = []
-    monkeypatch.setattr(HoldDriver, "__hash__", lambda hold: lookups.append(1) or object.__hash__(hold))
+    monkeypatch.setattr(HoldAttempt, "__hash__", lambda hold: lookups.append(1) or object.__hash__(hold))
     assert await lookups_for(40) < 5 * await lookups_for(10)
 
 

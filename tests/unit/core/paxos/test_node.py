@@ -143,19 +143,19 @@ def test_a_heartbeat_needs_a_turn_only_if_it_has_news(idle_cluster):
     last_heartbeat = leader.election.peers[FOLLOWER].said
 
     leader.step(FOLLOWER, last_heartbeat)
-    assert not leader.is_stirred
+    assert not leader.needs_turn
 
     changed_heartbeat = replace(last_heartbeat, promised=Ballot(9, FOLLOWER))
     leader.step(FOLLOWER, changed_heartbeat)
-    assert leader.is_stirred
+    assert leader.needs_turn
     leader.ready()
-    assert not leader.is_stirred
+    assert not leader.needs_turn
 
     # After a long silence, even the same heartbeat is news: the follower is back.
     leader.tick(SLOW.election_ticks + 1)
     leader.ready()
     leader.step(FOLLOWER, changed_heartbeat)
-    assert leader.is_stirred
+    assert leader.needs_turn
 
 
 def test_a_follower_needs_a_turn_to_send_a_heartbeat_but_not_to_confirm_a_poll(idle_cluster):
@@ -168,13 +168,13 @@ def test_a_follower_needs_a_turn_to_send_a_heartbeat_but_not_to_confirm_a_poll(i
         follower.tick()
         follower.ready()
         follower.step(LEADER, heartbeat)
-        if follower.is_stirred:
+        if follower.needs_turn:
             break
-    assert follower.is_stirred
+    assert follower.needs_turn
     follower.ready()
 
     follower.step(LEADER, replace(heartbeat, poll=1))
-    assert not follower.is_stirred
+    assert not follower.needs_turn
     assert [type(envelope.message) for envelope in follower.answers().messages] == [HeartbeatReply]
 
 

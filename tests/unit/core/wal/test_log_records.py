@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from paxos_rsm.core.wal.files import SECTOR_BYTES
-from paxos_rsm.core.wal.log_records import MARK, PAYLOAD_BYTES_MAX, RecordFormat, Row, record_bytes
+from paxos_rsm.core.wal.log_records import PAYLOAD_BYTES_MAX, SYNC_PROOF, RecordFormat, Row, record_bytes
 
 FORMAT = RecordFormat(0x0123456789ABCDEF)
 SEGMENT_BYTES = 12 << 10
@@ -76,7 +76,7 @@ def test_a_record_round_trips():
 
 
 def test_a_mark_round_trips():
-    assert FORMAT.read(image(b"", 0, flags=MARK)[0], 0).is_mark
+    assert FORMAT.read(image(b"", 0, flags=SYNC_PROOF)[0], 0).is_sync_proof
 
 
 @pytest.mark.slow

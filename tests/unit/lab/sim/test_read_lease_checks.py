@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.core.paxos.read_leases import Holds, LeaderLease
+from paxos_rsm.core.paxos.read_leases import LeaderLease, LeasePromises
 from paxos_rsm.lab.sim.scenario import ELECTION_TICKS
 from tests.unit.lab.sim.helpers import broken, busy, follower, play, the_leader, wait_for_whole
 
@@ -11,8 +11,13 @@ from tests.unit.lab.sim.helpers import broken, busy, follower, play, the_leader,
     ("kind", "name", "wrong", "says"),
     [
         (LeaderLease, "is_valid_at", lambda lease, clock_us: True, "lasts longer than a quorum holds for it"),
-        (Holds, "forbid_promise_to", lambda holds, candidate: False, "does not hold any more"),
-        (Holds, "forbid_promise_to", lambda holds, candidate: not candidate, "but holds for the leader of"),
+        (LeasePromises, "forbid_promise_to", lambda holds, candidate: False, "does not hold any more"),
+        (
+            LeasePromises,
+            "forbid_promise_to",
+            lambda holds, candidate: not candidate,
+            "but holds for the leader of",
+        ),
     ],
 )
 def test_a_lease_without_holds_and_a_broken_hold_are_reported(kind, name, wrong, says, monkeypatch):

@@ -112,7 +112,7 @@ def test_a_logged_age_is_never_too_high_and_at_most_slightly_too_low(steps):
         now += ticks
         marked_at.pop(ended, None)
         marked_at[armed] = now
-        ages.mark(marked_at, now)
+        ages.sample(marked_at, now)
         loaded = LeaseAges(ages.checkpoint(now), now, 1)
         for each, at in marked_at.items():
             assert 0 <= loaded.began_at(each, now) - at <= (now - at) / PRECISION
@@ -124,7 +124,7 @@ def test_a_logged_age_is_never_too_high_and_at_most_slightly_too_low(steps):
 def test_a_checkpoint_stays_small_if_new_leases_keep_coming():
     ages = LeaseAges(b"", 0, 1)
     for now in range(1, 1_500):
-        ages.mark(range(1, now + 1), now)
+        ages.sample(range(1, now + 1), now)
     assert len(ages.checkpoint(now)) < 7 * PRECISION * PAIR.size
     loaded = LeaseAges(ages.checkpoint(now), now, 1)
     assert all(0 <= loaded.began_at(at, now) - at <= (now - at) / PRECISION for at in range(1, now))

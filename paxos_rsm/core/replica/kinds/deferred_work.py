@@ -19,10 +19,10 @@ COMMAND_OVERHEAD_BYTES = 4
 """Bytes that the tag and the length of a command add to a frame."""
 
 
-class HeldCommands:
+class DeferredCommands:
     """The commands of one session that wait in the gate, by sequence number.
 
-    Frames may be lost or resent, so there can be gaps, but each number is held only once.
+    Frames may be lost or resent, so there can be gaps, but each number is kept only once.
 
     Invariant: every frame built here has consecutive commands of one caller.
     """
@@ -46,7 +46,7 @@ class HeldCommands:
 
     @property
     def has_calls(self) -> bool:
-        """Whether any held command may be a call of a replicated object, which needs an effect."""
+        """Whether any deferred command may be a call of a replicated object, which needs an effect."""
         return bool(self._commands) and self.first_seq < self._calls_below
 
     def add(self, frame: Frame, *, needs_effect: bool) -> None:
@@ -68,7 +68,7 @@ class HeldCommands:
     def put(self, first_seq: int, work: Sequence[Work]) -> None:
         """Adds commands with consecutive sequence numbers, starting at ``first_seq``.
 
-        A duplicate replaces a held command only if its ``repeats`` is higher, so a resend never resets that count.
+        A duplicate replaces a deferred command only if its ``repeats`` is higher, so a resend never resets that count.
         """
         if not self._commands or first_seq < self.first_seq:
             self.first_seq = first_seq
@@ -122,7 +122,7 @@ class HeldCommands:
         return frames if self._probed_seq is None else frames + self.take(self._probed_seq, ())
 
 
-class HeldTimeouts:
+class DeferredTimeouts:
     """The timeouts of objects that wait in the gate, in order of arrival.
 
     The leader proposes a timeout every second until it is applied, so duplicates are ignored.

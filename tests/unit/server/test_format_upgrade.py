@@ -12,7 +12,7 @@ from paxos_rsm.core.paxos.types import Ballot, Batch, join_frames
 from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.types import HALVE, HALVE_ON_WRITE, Put, SetRules
-from paxos_rsm.server.format_mark import mark_if_needed
+from paxos_rsm.server.format_upgrade import upgrade_format_if_needed
 from tests.unit.machines.kv.small_store import store
 from tests.unit.server.directories import opened
 
@@ -37,14 +37,16 @@ def entry(command, caller=SERVER):
 def test_only_the_new_rule_marks_a_directory_and_a_restart_keeps_the_mark(rule, write, version):
     files = MemoryFiles()
     with opened(files) as directory:
-        mark_if_needed(directory, store(kept_revisions=rule), [write])
+        upgrade_format_if_needed(directory, store(kept_revisions=rule), [write])
     with opened(files) as directory:
         assert directory.identity.format_version == version
 
 
 def test_the_compaction_after_an_installed_snapshot_marks_the_directory():
     with opened(MemoryFiles()) as directory:
-        directory.log.before_append = partial(mark_if_needed, directory, store(kept_revisions=HALVE_ON_WRITE))
+        directory.log.before_append = partial(
+            upgrade_format_if_needed, directory, store(kept_revisions=HALVE_ON_WRITE)
+        )
         directory.log.append([WriteCompacted(9)])
         assert directory.identity.format_version == 3
 
@@ -55,7 +57,7 @@ def test_the_rule_is_not_logged_if_the_mark_fails(monkeypatch):
 
     files = MemoryFiles()
     with opened(files) as directory, monkeypatch.context() as patch:
-        directory.log.before_append = partial(mark_if_needed, directory, store())
+        directory.log.before_append = partial(upgrade_format_if_needed, directory, store())
         patch.setattr("paxos_rsm.core.datadir.directory.write_identity", fail)
         with pytest.raises(LogIOError):
             directory.log.append([WriteDecided(1, entry(NEW))])

@@ -1,11 +1,11 @@
-"""Marks a data directory before its log gets entries that earlier releases would misread. They then refuse it.
+"""Raises a directory's format before its log gets entries that earlier releases would misread. They then refuse it.
 
-They take ``HALVE_ON_WRITE`` for a number of revisions, so their replay would refuse acknowledged writes. A server marks
-before it votes for that rule, so a quorum has the mark when the rule is decided. The formats of objects need no mark,
-because a server stops at an edition that it does not know.
+They take ``HALVE_ON_WRITE`` for a number of revisions, so their replay would refuse acknowledged writes. A server
+raises the format before it votes for that rule, so a quorum has done so when the rule is decided. The formats of
+objects need no such step, because a server stops at an edition that it does not know.
 
-Installing a snapshot writes to the log, and so marks, too. If a server crashes just before that, an earlier release
-opens its directory. It then finds no quorum, and stops when a peer refuses its protocol level.
+Installing a snapshot writes to the log, and so raises the format too. If a server crashes just before that, an earlier
+release opens its directory. It then finds no quorum, and stops when a peer refuses its protocol level.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from paxos_rsm.api.callers.identity import SERVER
 from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.datadir.directory import DataDirectory
-from paxos_rsm.core.datadir.identity import MARKED_FORMAT_VERSION
+from paxos_rsm.core.datadir.identity import UPGRADED_FORMAT_VERSION
 from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WriteDecided
 from paxos_rsm.core.paxos.types import Batch, split_frames
 from paxos_rsm.machines.frames import Frame
@@ -26,12 +26,14 @@ ENCODED_RULE = SetRulesRequest(kept_revisions=HALVE_ON_WRITE).SerializeToString(
 """Only entries with these bytes are decoded."""
 
 
-def mark_if_needed(directory: DataDirectory, store: KeyValueMachine, writes: Sequence[Write]) -> None:
+def upgrade_format_if_needed(
+    directory: DataDirectory, store: KeyValueMachine, writes: Sequence[Write]
+) -> None:
     """Runs on the log's thread. The store may also have the rule from a snapshot or a backup. Raises OSError."""
-    if directory.identity.format_version < MARKED_FORMAT_VERSION and (
+    if directory.identity.format_version < UPGRADED_FORMAT_VERSION and (
         _is_new_rule(store.rules) or any(map(_sets_new_rule, writes))
     ):
-        directory.change_identity(format_version=MARKED_FORMAT_VERSION)
+        directory.change_identity(format_version=UPGRADED_FORMAT_VERSION)
 
 
 def _is_new_rule(command: object) -> bool:
