@@ -40,7 +40,8 @@ class HttpCalls:
         return is_like_call or service in self._port.service_names
 
     async def answer(self, request: "HttpRequest", *, is_admin: bool = False) -> Response:
-        origins, connection = self._admins if is_admin else self._callers, request.connection
+        origins = self._admins if is_admin else self._callers
+        connection = request.connection
         if refusal := origins.refusal("", request.headers, is_secure=request.is_secure):
             return refusal
         if not self._is_enabled:

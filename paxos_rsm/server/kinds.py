@@ -1,4 +1,4 @@
-"""The one place that asks which kind a state machine is. It imports a kind's package only if the machine needs it."""
+"""Chooses the ``Hosting`` for a state machine. It imports a kind's package only if the machine needs it."""
 
 from paxos_rsm.api.hosting import Hosting, StoreHosting
 from paxos_rsm.machines.base import StateMachine
@@ -11,13 +11,13 @@ def hosting_of(machine: StateMachine) -> Hosting:
     if isinstance(machine, EffectStateMachine):
         from paxos_rsm.objects.hosting.kinds import ObjectHosting, StoreWithObjectsHosting
 
-        return (
-            StoreWithObjectsHosting(machine)
-            if isinstance(machine, KeyValueMachine)
-            else ObjectHosting(machine)
-        )
+        if isinstance(machine, KeyValueMachine):
+            return StoreWithObjectsHosting(machine)
+        return ObjectHosting(machine)
     if is_service(type(machine)):
         from paxos_rsm.servicer.port.hosting import ServiceHosting
 
         return ServiceHosting(machine)
-    return StoreHosting(machine) if isinstance(machine, KeyValueMachine) else Hosting(machine)
+    if isinstance(machine, KeyValueMachine):
+        return StoreHosting(machine)
+    return Hosting(machine)

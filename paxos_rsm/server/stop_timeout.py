@@ -18,13 +18,16 @@ async def wait_for_stop(
 
     It counts checks instead of reading a clock, because a slow ``dump`` blocks the event loop, and is no stall.
     """
-    left_s, seen = grace_s + STOP_TIMEOUT_S, progress()
+    left_s = grace_s + STOP_TIMEOUT_S
+    last_progress = progress()
     while not stopping.done():
         if left_s <= 0:
             raise TimeoutError
         manager.extend_stop()
         await asyncio.wait([stopping], timeout=CHECK_S)
         left_s -= CHECK_S
-        if seen != (seen := progress()):
+        new_progress = progress()
+        if new_progress != last_progress:
+            last_progress = new_progress
             left_s = max(left_s, STOP_TIMEOUT_S)
     stopping.result()

@@ -162,7 +162,7 @@ def test_the_exemptions_are_needed():
 
 
 async def test_every_method_of_a_server_is_called(stage):
-    served = {path.rpartition(".")[2] for path in stage.server._services.grpc.calls.methods}
+    served = {path.rpartition(".")[2] for path in stage.server._services.ports.grpc.calls.methods}
     assert served <= METHODS.keys()
 
 

@@ -30,7 +30,7 @@ class Ports:
         self.client, self.service, self.metrics = clients
 
     def method(self, path):
-        return self.server._services.grpc.calls.methods[path]
+        return self.server._services.ports.grpc.calls.methods[path]
 
 
 @pytest.fixture(params=["HTTP/1.1", "HTTP/2"])
@@ -271,7 +271,7 @@ async def test_other_calls_go_on_while_a_large_request_is_converted(ports, stuck
 
 
 async def test_a_message_that_waits_for_its_turn_is_counted_and_can_time_out(ports, stuck, monkeypatch):
-    body, pool = {"shortName": "x" * 300_000}, ports.server._services.grpc.calls.budget.requests
+    body, pool = {"shortName": "x" * 300_000}, ports.server._services.ports.grpc.calls.budget.requests
     before = pool.size_bytes
     response = await ports.service.post(SEND, json=body, headers={"connect-timeout-ms": "100"})
     assert (response.status_code, "not executed" in response.text) == (504, True)

@@ -90,11 +90,11 @@ async def server(doors):
 
 
 async def test_only_the_service_health_and_reflection_have_methods_there(doors, server):
-    paths = server._services.grpc.calls.methods.keys()
+    paths = server._services.ports.grpc.calls.methods.keys()
     served = {
         path for path in paths if path.startswith(("/till.Till/", "/grpc.health.", "/grpc.reflection."))
     }
-    assert server._services._servers[0].calls.methods.keys() == served
+    assert server._services.ports.servers[0].calls.methods.keys() == served
     assert {"/paxos_rsm.v1.Session/Stream", "/etcdserverpb.Cluster/MemberRemove"} <= paths - served
     async with doors.channel(doors.service, "ann") as channel:
         for path in paths - served:
@@ -119,7 +119,7 @@ async def test_only_the_methods_are_http_routes_there(doors, server, http2):
 
     paths = ["/metrics", "/v3/maintenance/status"]
     assert await served(doors.client, "root") == {("GET", paths[0]): 200, ("POST", paths[1]): 200}
-    paths = [*server._services.http._monitoring.pages(), *server._services.grpc.calls.methods]
+    paths = [*server._services.ports.http._monitoring.pages(), *server._services.ports.grpc.calls.methods]
     paths += [f"{prefix}/{path}" for prefix in PREFIXES for path in routes()]
     assert {"/", "/metrics", "/v3/maintenance/status", "/paxos_rsm.v1.Admin/Status"} <= set(paths)
     streams = {(method, "/till.Till/Follow"): 501 for method in ("GET", "POST")}
@@ -203,7 +203,7 @@ async def test_new_certificates_count_without_a_restart(doors, server, tmp_path)
 
 
 async def test_both_ports_share_the_limits_the_memory_and_the_metrics(doors, server):
-    service, client = server._services._servers
+    service, client = server._services.ports.servers
     assert (service.limits, service.calls.budget) == (client.limits, client.calls.budget)
     await doors.call(doors.service, "ann")
     assert client.calls.methods[ADD].started == 1

@@ -123,12 +123,12 @@ class Caller:
 
 def entrances(server):
     """Yields each way to call, with the path and with the name in the table."""
-    for path in server._services.grpc.calls.methods:
+    for path in server._services.ports.grpc.calls.methods:
         yield Caller.by_grpc, path, path.rpartition(".")[2]
     for path, name in ROUTES.items():
         yield Caller.by_post, f"/v3/{path}", name
         yield Caller.by_websocket, f"/v3/{path}", name
-    for path in server._services.http._monitoring.pages():
+    for path in server._services.ports.http._monitoring.pages():
         yield Caller.by_get, path, "/" + path.split("/")[1]
 
 
@@ -206,7 +206,7 @@ async def test_a_server_that_waits_for_a_snapshot_only_reports_its_health():
                 with suppress(TimeoutError):
                     answers[name] = await asyncio.wait_for(caller.by_grpc(path, name), 20)
 
-            await asyncio.gather(*map(ask, waiting.server._services.grpc.calls.methods))
+            await asyncio.gather(*map(ask, waiting.server._services.ports.grpc.calls.methods))
             assert "no leader" in answers.pop("Session/Stream")  # it reports errors in messages
             served = {name for name, text in answers.items() if text.startswith(("b'", 'b"'))}
             assert served == {

@@ -78,7 +78,7 @@ class _TappedCalls(ServerCalls):
 
 class Tap:
     def __init__(self, server):
-        self._methods = server._services.grpc.calls.methods
+        self._methods = server._services.ports.grpc.calls.methods
         self._listener = None
         self.port = 0
         self.calls = []
@@ -107,7 +107,7 @@ class Tap:
 
     async def take_over(self, server):
         """Taps new connections to the server's own port, instead of opening another port."""
-        server._services.grpc.calls = self._tapped_calls()
+        server._services.ports.grpc.calls = self._tapped_calls()
 
     def _tapped_calls(self):
         calls = _TappedCalls(self._methods, status_of=status_of_error)

@@ -16,8 +16,8 @@ OK = b"HTTP/1.1 200 OK"
 class HttpStage:
     def __init__(self, stage):
         self.stage = stage
-        self.server = stage.server._services.http
-        self.budget = stage.server._services.grpc.calls.budget
+        self.server = stage.server._services.ports.http
+        self.budget = stage.server._services.ports.grpc.calls.budget
 
     async def connect(self, port=PORT):
         """Returns the reader and the writer of a new connection."""

@@ -94,7 +94,7 @@ async def test_a_query_waits_until_its_deadline_and_is_not_slow(stage, caplog):
     await call(stage, ADD, cents=1)
     assert await waiting == 2
     assert "slow request" not in caplog.text
-    assert stage.server._services.grpc.calls.methods[GET].seconds.counts[0] == 2
+    assert stage.server._services.ports.grpc.calls.methods[GET].seconds.counts[0] == 2
     stage.hold()
     await call(stage, GET)
     assert "slow request" in caplog.text

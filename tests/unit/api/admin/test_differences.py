@@ -59,7 +59,7 @@ async def statuses(stages):
 
 
 async def get(stage, path):
-    response = await stage.server._services.http._monitoring.answer("GET", path, "")
+    response = await stage.server._services.ports.http._monitoring.answer("GET", path, "")
     return response.status, response.body.decode()
 
 

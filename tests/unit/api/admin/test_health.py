@@ -48,7 +48,7 @@ async def test_nothing_is_served_without_a_leader_or_while_the_state_is_not_here
     # The server does not serve while it installs a snapshot, but stays alive.
     stream = await watch(stage)
     assert await next_status(stream) == SERVING
-    stage.server._services.health.set_serving(True)  # no news for the watcher
+    stage.server._services.api.health.set_serving(True)  # no news for the watcher
     stage.loop.installing(True)
     assert await next_status(stream) == NOT_SERVING
     assert {await check(stage, name) for name in NAMES} == {NOT_SERVING}
@@ -59,7 +59,7 @@ async def test_nothing_is_served_without_a_leader_or_while_the_state_is_not_here
 
 
 async def test_a_server_that_is_behind_is_ready_after_its_first_successful_read(stage):
-    service = stage.server._services.health
+    service = stage.server._services.api.health
     read = Mock(wraps=partial(until_readable, stage.replica), side_effect=Unavailable("no answer"))
     await stage.set_leader(False)
     service._is_behind = True  # as after the start
@@ -115,15 +115,15 @@ async def test_an_unknown_service_is_not_found(stage):
 async def test_stopping_is_permanent_and_ends_every_watch(stage):
     stream = await watch(stage)
     assert await next_status(stream) == SERVING
-    stage.server._services.health.stop()
-    stage.server._services.health.set_serving(True)
+    stage.server._services.api.health.stop()
+    stage.server._services.api.health.set_serving(True)
     assert [each.status for each in await stream.rest()] == [NOT_SERVING]
     for name in ("", "liveness"):
         assert await check(stage, name) == NOT_SERVING
 
 
 async def test_a_watcher_that_does_not_read_holds_up_nobody(stage):
-    service = stage.server._services.health
+    service = stage.server._services.api.health
     await watch(stage)
     await until(lambda: service._watchers == 1)
     for is_serving in (False, True) * 100:
@@ -148,7 +148,7 @@ async def test_a_fleet_of_more_than_a_thousand_clients_can_watch(stage):
 
 
 async def test_a_change_during_a_write_to_a_watcher_is_not_missed(stage):
-    service = stage.server._services.health
+    service = stage.server._services.api.health
     written = []
 
     class Slow:

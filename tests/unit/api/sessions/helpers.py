@@ -12,9 +12,9 @@ async def opened(stage, token=""):
 
 def streams(stage):
     """Returns the server's open session streams."""
-    return stage.server._services.sessions.streams
+    return stage.server._services.api.sessions.streams
 
 
 def account_of(stage):
     """Returns the server's memory budget for requests and responses."""
-    return stage.server._services.grpc.calls.budget
+    return stage.server._services.ports.grpc.calls.budget

@@ -276,7 +276,7 @@ async def test_a_server_that_stops_answers_what_is_in_flight_and_refuses_new_com
     await settle()
 
     # Idle streams end at once, and new commands are refused.
-    draining = asyncio.create_task(stage.server._services.sessions.drain(10))
+    draining = asyncio.create_task(stage.server._services.api.sessions.drain(10))
     assert (await idle.ended())[0] == StatusCode.UNAVAILABLE
     await client.submit(2, [put(b"a", b"2")])
     failure = (await client.receive()).failure
@@ -298,7 +298,7 @@ async def test_a_server_that_stops_does_not_wait_forever(stage):
     stage.hold()
     await client.submit(1, [put(b"a", b"1")])
     await settle()
-    await stage.server._services.sessions.drain(0.05)
+    await stage.server._services.api.sessions.drain(0.05)
     assert (await client.ended())[0] == StatusCode.UNAVAILABLE
     assert not streams(stage)
 
@@ -427,7 +427,7 @@ async def test_a_server_that_stops_refuses_the_frames_that_it_has_not_read():
         client = await opened(stage)
         stage.hold()
         await flood(client, 15)
-        draining = asyncio.create_task(stage.server._services.sessions.drain(10))
+        draining = asyncio.create_task(stage.server._services.api.sessions.drain(10))
         failures = [(await client.receive()).failure for _ in range(2)]
         assert [(each.first_seq, each.not_executed) for each in failures] == [(14, True), (15, True)]
 

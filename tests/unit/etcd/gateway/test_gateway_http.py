@@ -196,7 +196,7 @@ async def test_other_paths_methods_and_sizes_are_refused_in_json(http):
 @pytest.mark.slow
 async def test_a_call_above_the_concurrency_limit_gets_429():
     async with gateway() as http:
-        http.stage.server._services.grpc.calls.count_max = 1
+        http.stage.server._services.ports.grpc.calls.count_max = 1
         http.stage.hold()
         first = asyncio.create_task(http.post("/v3/kv/range", {"key": "Zm9v"}))
         await until(lambda: http.stage.reads == 1)
