@@ -1,6 +1,6 @@
 """Creates the gRPC services of a server, and lists their methods. ``client_ports.py`` offers them to clients."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from paxos_rsm.api.admin import admin_service, health
 from paxos_rsm.api.admin.admin_service import AdminService
@@ -9,7 +9,6 @@ from paxos_rsm.api.admin.log_service import LogService
 from paxos_rsm.api.admin.reflection import ReflectionService
 from paxos_rsm.api.callers.identity import Identities
 from paxos_rsm.api.callers.signed_tokens import signed_tokens
-from paxos_rsm.api.embedded_client import EmbeddedClient
 from paxos_rsm.api.hosting import Hosting, MachinePort
 from paxos_rsm.api.methods import Methods, methods_of
 from paxos_rsm.api.reads.queries import Queries
@@ -20,6 +19,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.server.in_process_clients import InProcessClients
 from paxos_rsm.server.listening import client_budget
 from paxos_rsm.server.monitoring.audit_log import AuditLog
 from paxos_rsm.server.monitoring.busiest import Busiest
@@ -57,6 +57,7 @@ class ApiServices:
     admin: AdminService
     port: MachinePort | None
     """The methods of the user's gRPC service. None for the other kinds of state machine."""
+    in_process: InProcessClients
     busiest: Busiest
     slow_requests: SlowRequests
     budget: MemoryBudget
@@ -71,8 +72,8 @@ class ServiceMonitors:
     overview: OverviewBuilder
 
 
-def build_services(parts: ServerParts, open_client: Callable[[], EmbeddedClient]) -> ApiServices:
-    """Creates the services. A user's service sends its commands through the result of ``open_client``.
+def build_services(parts: ServerParts) -> ApiServices:
+    """Creates the services.
 
     The replica notifies its watchers in the order in which they were added, so the order of these steps matters.
     """
@@ -88,7 +89,8 @@ def build_services(parts: ServerParts, open_client: Callable[[], EmbeddedClient]
     busiest = Busiest(identities.client_of, has_store=has_store)
     etcd = EtcdServices(queries, hosting, config, busiest)
     slow = SlowRequests(replica, config.warning_unary_request_ms, has_store=has_store, tracing=parts.tracing)
-    port = hosting.open_port(queries, open_client, tuning)
+    in_process = InProcessClients(queries, tuning)
+    port = hosting.open_port(queries, in_process.client, tuning)
     sessions = SessionService(queries, config, parts.identity.incarnation, slow, busiest)
 
     health_service = HealthService(
@@ -100,7 +102,7 @@ def build_services(parts: ServerParts, open_client: Callable[[], EmbeddedClient]
     admin = AdminService(replica, hosting, config, parts.identity, identities)
     admin.method_paths = port.method_paths if port else []
     return ApiServices(
-        queries, etcd, sessions, health_service, admin, port, busiest, slow, client_budget(tuning)
+        queries, etcd, sessions, health_service, admin, port, in_process, busiest, slow, client_budget(tuning)
     )
 
 

@@ -13,7 +13,7 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import new_uuid, no_side_effects
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.sessions import SessionMachine
-from paxos_rsm.server.bootstrap.machine_code import code_of
+from paxos_rsm.server.bootstrap.code_hashes import code_of
 from paxos_rsm.servicer.messages.calls import decode_call
 from tests.support.tallies import Tally
 from tests.support.till import ADD, GET, Entry, Till, add, call_of, notice_of, noticed, raising, restored

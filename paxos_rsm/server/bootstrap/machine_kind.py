@@ -11,7 +11,8 @@ from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.kinds import RAW_KINDS, MachineKind, describe_kind
 from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor
-from paxos_rsm.server.bootstrap.machine_code import NAME, MachineCode, recorded_raw_class
+from paxos_rsm.server.bootstrap.code_file import NAME, recorded_raw_class
+from paxos_rsm.server.bootstrap.machine_code import MachineCode
 
 log = logging.getLogger(__name__)
 

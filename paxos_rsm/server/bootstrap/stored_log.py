@@ -13,7 +13,8 @@ from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kinds import RAW_KINDS
-from paxos_rsm.server.bootstrap.machine_code import MachineCode, recorded_raw_class
+from paxos_rsm.server.bootstrap.code_file import recorded_raw_class
+from paxos_rsm.server.bootstrap.machine_code import MachineCode
 from paxos_rsm.server.bootstrap.machine_kind import check_start
 from paxos_rsm.server.kinds import hosting_of
 

@@ -53,7 +53,7 @@ async def test_three_programs_share_a_shop():
 async def test_without_a_quorum_calls_end_after_a_time_and_no_timer_stays():
     async with staged(inventory()) as stage:
         stage.server.object(Inventory)
-        calls = stage.server._services._embedded
+        calls = stage.server._services.api.in_process._embedded
         stage.hold()
         for timeout_s in (0.01, None):
             with pytest.raises(UnknownOutcome):

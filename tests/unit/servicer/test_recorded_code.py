@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.server.bootstrap.machine_code import code_of
+from paxos_rsm.server.bootstrap.code_hashes import code_of
 from tests.support.till import stubs
 
 

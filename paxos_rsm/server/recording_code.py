@@ -1,4 +1,4 @@
-"""When a server writes the record of its machine's code (``bootstrap/machine_code.py``).
+"""Decides when a server writes the record of its machine's code (``bootstrap/machine_code.py``).
 
 The record decides whether changed code may start next time, so it must say "running" before the code executes a
 command, and "stopped" only once a snapshot contains every command that it has executed.
