@@ -1,11 +1,28 @@
 """``paxos-rsm dev``: one real member, whose state is rebuilt from a journal of calls after each save.
 
+Python cannot reliably load new code into a running process, so there are two processes. The *reloader* lives as long
+as the command, and never imports the user's code. A *worker* runs one version of that code, until the next save.
+
 ::
 
-    reloader.py   owns the port, watches the files, runs stubs.py, and kills and replaces the worker
-      worker.py   runs a server, which calls machine.py instead of the user's machine
-        machine.py    replays and extends journal.py, and has checks.py look at each call
+    reloader.py             replaces the worker after each save
+      sources.py              lists the watched files
+      stubs.py                generates the stubs of the protos
+      port.py                 keeps the clients' port open between two workers
+      worker_process.py       starts and kills a worker
 
-``command.py`` starts the reloader, and ``stalls.py`` reports a call that hangs.
-``terminal.py`` prints, and mutes the user's code during replays and checks.
+    worker.py               loads the user's machine, and runs a server for it
+      machine.py              stands between that server and the user's machine
+        replay.py               runs the journal (journal.py) again, at the start
+        runner.py               executes one entry of the journal
+        reporter.py             prints each new call (calls.py), in the words of printer.py
+        checks.py               warns of mistakes, in the time that check_budget.py allows
+        paused_queries.py       answers the copies of a query that has stopped at a breakpoint
+        stalls.py               reports a call that hangs
+      state_prompt.py         shows the state when the user presses Enter
+      log_output.py           chooses the log records that the user sees
+      fatal_errors.py         explains why the worker ends
+
+The worker prints through ``terminal.py`` and ``tracebacks.py``. ``muting.py`` silences the user's code during replays
+and checks. ``folder.py`` names the files that both processes keep.
 """

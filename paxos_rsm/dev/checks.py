@@ -1,118 +1,156 @@
-"""Finds the mistakes that a single member would hide, at the call that makes them. It warns, and never fails a call."""
+"""Finds the mistakes that a single member would hide, at the call that makes them. It warns, and never fails a call.
 
-import time
+There are two checks of the state:
+
+1. A query or a failed command must not change it.
+2. After each command and timeout, a new instance that loads the dump must have the same attributes.
+"""
+
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-from paxos_rsm.dev.terminal import lines_of, say, unnoticed, users_traceback
+from paxos_rsm.dev.calls import DevCallKind
+from paxos_rsm.dev.check_budget import CheckBudget
+from paxos_rsm.dev.muting import muted
+from paxos_rsm.dev.terminal import say
+from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.machines.base import SimpleMachine
-from paxos_rsm.util.states.compare import differences, first_differences
+from paxos_rsm.util.states.compare import differences, first_differences, paired_parts
 from paxos_rsm.util.states.outline import Outline, TooLarge, state_of
+from paxos_rsm.util.states.show import lines_of_state
+from paxos_rsm.util.structs import record
 
 VALUES_MAX = 50_000
 """Maximum values in a state that is checked. One check of a larger state could make the waiting calls time out."""
-SHARE, SAVED_S_MAX = 0.1, 1.0
-"""The checks get this share of the time, and can save up this many seconds."""
 TOO_LARGE = f"the state has more than {VALUES_MAX:,} values, so changes are neither shown nor checked"
 TOO_BUSY = "there are too many calls to check them all, so some changes are not shown"
 
 
-class SeenState(NamedTuple):
+@record
+class SeenState:
     attributes: Outline
     digest: bytes
     """Decides whether a change counts, because an attribute may be a cache. Empty if ``dump`` has raised."""
 
 
 class CallChecks:
-    """Looks at the state before and after calls. Each warning is given once."""
+    """Looks at the state before and after calls. Each look is muted, and charged to one budget.
+
+    Each warning is given only once. It waits for :meth:`say_warnings`, so that it follows the line of its call.
+    """
 
     def __init__(self, machine: Any) -> None:
         self._machine = machine
-        self._warned: set[str] = set()
-        self._unsaid: list[tuple[str, ...]] = []
-        self._paid_at = 0.0
-        """The time from which the checks are within their budget again."""
-        self._is_saved = False
+        self._budget = CheckBudget()
+        self._given_warnings: set[str] = set()
+        self._waiting_warnings: list[list[str]] = []
+        """The lines of each warning that is not printed yet."""
+        self._is_state_saved = False
+        """Whether :meth:`save_state` has written the state since the last call."""
 
     def before_call(self) -> SeenState | None:
-        """Returns None if this call is not checked."""
-        if self._paid_at <= time.monotonic():
+        """Returns the argument for :meth:`after_call`. It is None if this call is not checked."""
+        if not self._budget.is_overdrawn:
             return self._look()
-        if TOO_LARGE not in self._warned:
+        if TOO_LARGE not in self._given_warnings:
             self.warn(TOO_BUSY)
         return None
 
-    def after_call(self, before: SeenState | None, blame: str, *, is_query: bool) -> list[str]:
-        """Returns the changes since ``before``. ``blame`` is the warning for a call that must change nothing."""
-        self._is_saved = False
-        if before is None or (after := self._look()) is None:
+    def after_call(
+        self, kind: DevCallKind, before: SeenState | None, warning_if_changed: str | None
+    ) -> list[str]:
+        """Checks the state, and returns the lines that show what the call has changed."""
+        self._is_state_saved = False
+        if before is None:
             return []
-        with self._paying():
+        after = self._look()
+        if after is None:
+            return []
+        with self._charged_to_budget():
             changes = first_differences(before.attributes, after.attributes)
-        if blame and changes and before.digest != after.digest:
-            self.warn(blame, *changes)
-        if not is_query:
-            self._check_load(after.attributes)
+        if warning_if_changed and changes and before.digest != after.digest:
+            self.warn(warning_if_changed, *changes)
+        if kind is not DevCallKind.QUERY:
+            self._check_dump_and_load(after.attributes)
         return changes
 
     def after_replay(self) -> None:
-        if seen := self._look():
-            self._check_load(seen.attributes)
+        seen = self._look()
+        if seen is not None:
+            self._check_dump_and_load(seen.attributes)
 
     def save_state(self, path: Path) -> None:
-        """Writes the attributes as text, if a call has run since the last time and the checks have time left."""
-        if self._is_saved or self._paid_at > time.monotonic():
+        """Writes the attributes as text, if a call has run since the last time and the budget allows it."""
+        if self._is_state_saved or self._budget.is_overdrawn:
             return
-        self._is_saved, lines = True, [TOO_LARGE]
-        with self._paying(), suppress(TooLarge):
-            attributes = state_of(self._machine, VALUES_MAX).parts or {}
-            lines = [line for name, each in attributes.items() for line in lines_of(f"self{name}", each)]
-        with suppress(OSError):  # someone has deleted the folder
-            (new := path.with_suffix(".tmp")).write_text("\n".join([*lines, ""]), "utf-8", "backslashreplace")
-            new.replace(path)
+        self._is_state_saved = True
+        with self._charged_to_budget():
+            try:
+                lines = lines_of_state(state_of(self._machine, VALUES_MAX))
+            except TooLarge:
+                lines = [TOO_LARGE]
+        with suppress(OSError):  # the user has deleted the folder
+            _replace_file(path, lines)
 
     def warn(self, warning: str, *details: str) -> None:
-        """Keeps a warning for :meth:`say_warnings`, so that it follows the line of its call."""
-        if warning not in self._warned:
-            self._warned.add(warning)
-            self._unsaid.append((f"warning: {warning}", *details))
+        if warning not in self._given_warnings:
+            self._given_warnings.add(warning)
+            self._waiting_warnings.append([f"warning: {warning}", *details])
 
     def say_warnings(self) -> None:
-        while self._unsaid:
-            say(*self._unsaid.pop(0))
+        for lines in self._waiting_warnings:
+            say(*lines)
+        self._waiting_warnings.clear()
 
     @contextmanager
-    def _paying(self) -> Iterator[None]:
-        began = time.monotonic()
-        with unnoticed():
+    def _charged_to_budget(self) -> Iterator[None]:
+        with self._budget.charging(), muted():
             yield
-        self._paid_at = max(self._paid_at, began - SAVED_S_MAX / SHARE) + (time.monotonic() - began) / SHARE
 
     def _look(self) -> SeenState | None:
-        with self._paying(), suppress(TooLarge):
-            attributes = state_of(self._machine, VALUES_MAX)
-            with suppress(Exception):  # `_check_load` reports it
-                return SeenState(attributes, self._machine.digest())
-            return SeenState(attributes, b"")
-        self.warn(TOO_LARGE)
-        return None
+        """Returns None if the state is too large."""
+        with self._charged_to_budget():
+            try:
+                attributes = state_of(self._machine, VALUES_MAX)
+            except TooLarge:
+                self.warn(TOO_LARGE)
+                return None
+            try:
+                digest = self._machine.digest()
+            except Exception:  # `_check_dump_and_load` reports it
+                digest = b""
+            return SeenState(attributes, digest)
 
-    def _check_load(self, attributes: Outline) -> None:
-        """Loads the dump into a new instance. It compares attributes, because a lossy dump often equals the next."""
+    def _check_dump_and_load(self, attributes: Outline) -> None:
+        """Compares attributes instead of dumps, because a dump that has lost something often equals the next one."""
         if not isinstance(self._machine, SimpleMachine):  # two instances of other machines may share a file
             return
-        with self._paying():
+        with self._charged_to_budget():
             try:
                 loaded = type(self._machine)()
                 loaded.restore(self._machine.snapshot())
             except Exception as error:
                 self.warn(f"dump or load raises {type(error).__name__}", *users_traceback(error))
                 return
-            both = attributes.parts or {}, state_of(loaded).parts or {}
-            for name in {**both[0], **both[1]}:
-                old, new = (Outline("", {name: each[name]} if name in each else {}) for each in both)
-                if lines := list(differences(old, new)):
-                    lines[2:-2] = ["…"] * (len(lines) > 4)  # lost keys come first, and new ones last
-                    self.warn(f"dump and load change self{name}, so a restarted member would differ", *lines)
+            for suffix, original, restored in paired_parts(attributes, state_of(loaded)):
+                lines = list(differences(original, restored, f"self{suffix}"))
+                if lines:
+                    warning = f"dump and load change self{suffix}, so a restarted member would differ"
+                    self.warn(warning, *_first_and_last(lines))
+
+
+def _first_and_last(lines: list[str]) -> list[str]:
+    """Keeps both ends of a list of differences, because lost keys come first, and the keys that replace them last."""
+    if len(lines) <= 4:
+        return lines
+    return [*lines[:2], "…", *lines[-2:]]
+
+
+def _replace_file(path: Path, lines: list[str]) -> None:
+    """Replaces a file in one step, so that an editor never shows half of it."""
+    new_path = path.with_suffix(".tmp")
+    text = "".join(f"{line}\n" for line in lines)
+    new_path.write_text(text, encoding="utf-8", errors="backslashreplace")
+    new_path.replace(path)

@@ -1,10 +1,9 @@
-"""The commands and timeouts that ``paxos-rsm dev`` has executed, as lines of JSON. Each reload runs them again.
+"""The commands and timeouts that ``paxos-rsm dev`` has executed. Each reload runs them again.
 
 The member's log cannot serve for this, because it is compacted and has no results.
 """
 
 import json
-import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -12,25 +11,32 @@ from typing import NamedTuple
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util.printable import printable
 
-JOURNAL_NAME = "calls.jsonl"
-MEMBER_NAME = "member"
-"""The member's data directory. The journal has positions in its log, so neither is valid without the other."""
+UNVERSIONED = 0
+"""The version of an entry whose machine has no ``code_version``."""
 
 
 class JournalEntry(NamedTuple):
+    """A command or a group of timeouts. The file has its fields as a JSON list, so their order must stay."""
+
     slot: int
     position: int
+    """The index within the slot."""
     timeouts: list[list[int]]
-    """Empty for a command."""
+    """The timer and the armed value of each timeout. Empty for a command."""
     version: int
-    """The ``code_version`` at that time. A replay takes the same side of each gate as a cluster would."""
+    """The ``code_version`` under which the entry first ran."""
     name: str
     """The call as text, which stays readable after its method is renamed."""
     command: str = ""
-    """In hex, like the result."""
+    """The command's bytes, in hex."""
     result: str = ""
+    """The result's bytes, in hex."""
     answer: str = ""
     """The result as text."""
+
+    @property
+    def is_command(self) -> bool:
+        return not self.timeouts
 
     @property
     def place(self) -> str:
@@ -39,31 +45,44 @@ class JournalEntry(NamedTuple):
 
 
 class CallJournal:
+    """A file with one line of JSON for each entry, in the order of execution.
+
+    The worker may be killed at any time. That can tear only the last line, because the file is either appended to or
+    replaced as a whole. A second file, the history, lists the commands for the user, and is never read.
+    """
+
     def __init__(self, path: Path) -> None:
-        self._path, self._history = path, path.with_suffix(".txt")
-        """The second file lists the commands for people. It is never read."""
+        self._path = path
+        self._history_path = path.with_suffix(".txt")
 
     def read(self) -> list[JournalEntry]:
-        """Omits a last line that a kill has torn. The member executes that entry again. Raises ConfigError."""
-        lines = self._path.read_bytes().split(b"\n")[:-1] if self._path.exists() else []
+        """Omits a torn last line, whose entry the member then executes again. Raises ConfigError for other damage."""
+        if not self._path.exists():
+            return []
+        *whole_lines, _torn_line = self._path.read_bytes().split(b"\n")
         try:
-            return [JournalEntry(*each) for each in json.loads(b"[%b]" % b",".join(lines))]
+            rows = json.loads(b"[" + b",".join(whole_lines) + b"]")  # faster than parsing each line
+            return [JournalEntry(*row) for row in rows]
         except (TypeError, ValueError):
             raise ConfigError(f"{self._path} is damaged. Start again with --fresh") from None
 
     def append(self, entry: JournalEntry) -> None:
         with self._path.open("a", encoding="ascii") as file:
-            file.write(f"{json.dumps(entry)}\n")
-        self._write_history([entry], "a")
+            file.write(_journal_text([entry]))
+        with self._history_path.open("a", encoding="utf-8") as file:
+            file.write(_history_text([entry]))
 
     def replace(self, entries: Sequence[JournalEntry]) -> None:
-        new = self._path.with_suffix(".new")
-        new.write_text("".join(f"{json.dumps(each)}\n" for each in entries), encoding="ascii")
-        os.replace(new, self._path)
-        self._write_history(entries, "w")
+        new_path = self._path.with_suffix(".new")
+        new_path.write_text(_journal_text(entries), encoding="ascii")
+        new_path.replace(self._path)
+        self._history_path.write_text(_history_text(entries), encoding="utf-8")
 
-    def _write_history(self, entries: Iterable[JournalEntry], mode: str) -> None:
-        with self._history.open(mode, encoding="utf-8") as file:
-            file.writelines(
-                f"{printable(f'{each.name} -> {each.answer}')}\n" for each in entries if not each.timeouts
-            )
+
+def _journal_text(entries: Iterable[JournalEntry]) -> str:
+    return "".join(json.dumps(entry) + "\n" for entry in entries)
+
+
+def _history_text(entries: Iterable[JournalEntry]) -> str:
+    lines = [f"{entry.name} -> {entry.answer}" for entry in entries if entry.is_command]
+    return "".join(printable(line) + "\n" for line in lines)

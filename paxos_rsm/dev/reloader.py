@@ -2,8 +2,6 @@
 
 import os
 import signal
-import socket
-import subprocess
 import termios
 import time
 from collections.abc import Iterator
@@ -12,113 +10,105 @@ from importlib.util import cache_from_source
 from pathlib import Path
 from typing import NoReturn
 
+from paxos_rsm.dev.folder import DevFolder
+from paxos_rsm.dev.port import DevPort
+from paxos_rsm.dev.sources import Sources, changed_paths, find_sources
 from paxos_rsm.dev.stubs import renew_stubs
-from paxos_rsm.util.interpreter import module_command
-from paxos_rsm.wire.bind import bind
+from paxos_rsm.dev.terminal import STDIN, is_background_job
+from paxos_rsm.dev.worker_process import DevWorker
 
 POLL_S = 0.1
-NOT_WATCHED = "__pycache__", "node_modules", "site-packages"
+"""Minimum seconds between two scans of the sources."""
+PAUSE_PER_SCAN = 5
+"""In a large project, the pause after a scan is this many times as long as the scan."""
+NAMED_FILES_MAX = 3
+"""Maximum number of changed files that the line of a reload names."""
 
 
-class _DevWorker:
-    """A process that imports the server at once, and the user's code only after :meth:`serve`."""
+class Reloader:
+    """Runs one worker after the other. A worker is dead before the next one gets the port and the data folder.
 
-    def __init__(self, machine: str, directory: Path) -> None:
-        self._control, theirs = socket.socketpair()
-        with theirs:
-            self.process = subprocess.Popen(
-                [*module_command("paxos_rsm.dev.worker"), machine, directory, str(theirs.fileno())],
-                pass_fds=[theirs.fileno()],
-                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_IGN),  # Ctrl-C during its imports
-            )
+    A spare worker always waits with the server already imported, so a reload pays only for the user's own imports.
+    """
 
-    def serve(self, listener: socket.socket) -> None:
-        with suppress(OSError):  # it has ended, which the next poll reports
-            socket.send_fds(self._control, [b"!"], [listener.fileno()])
+    def __init__(self, machine_name: str, folder: DevFolder, port: DevPort) -> None:
+        self._machine_name = machine_name
+        self._folder = folder
+        self._port = port
+        self._sources = find_sources()
+        """The files as the current worker gets them. Any difference from these causes a reload."""
+        self._spare = DevWorker(machine_name, folder)
+
+    def run_forever(self) -> NoReturn:
+        """Only an exception ends this: KeyboardInterrupt, or PortUnavailable if another program took the port."""
+        saved: set[Path] = set()
+        while True:
+            self._prepare_sources(saved)
+            saved = self._serve_until_save()
+            self._port.open()
+            names = sorted(str(path) for path in saved)
+            print(f"\nreloading after a change of {', '.join(names[:NAMED_FILES_MAX])}")
 
     def close(self) -> None:
-        self.process.kill()  # it may hang in a method, or wait in a debugger
-        self.process.wait()
-        self._control.close()
+        self._spare.close()
 
+    def _prepare_sources(self, saved: set[Path]) -> None:
+        """Renews the stubs, and makes sure that the next worker imports no old bytecode."""
+        generated = renew_stubs(self._sources, saved, self._folder.stubs)
+        if generated:
+            print(f"generated {', '.join(map(str, generated))}")
+        for stub in generated:
+            if stub.suffix == ".py":  # our own output must not cause another reload
+                self._sources[stub] = stub.stat().st_mtime_ns
+        for path in (*saved, *generated):
+            _delete_bytecode(path)
 
-class PortUnavailable(Exception):
-    """The port for clients cannot be bound."""
+    def _serve_until_save(self) -> set[Path]:
+        """Lets the spare worker serve, and kills it after the next save. Returns the changed files."""
+        with _restoring_terminal(), closing(self._spare) as worker:
+            worker.serve(self._port.open())
+            self._spare = DevWorker(self._machine_name, self._folder)
+            latest = self._wait_for_save(worker)
+        saved = changed_paths(self._sources, latest)
+        self._sources = latest
+        return saved
 
-
-def listen(port: int) -> socket.socket:
-    try:
-        return bind(f"127.0.0.1:{port}")[0]
-    except OSError as error:
-        raise PortUnavailable(
-            f"cannot listen on port {port}: {error.strerror}. Free it, or use --port"
-        ) from None
-
-
-def reload_forever(machine: str, directory: Path, listener: socket.socket) -> NoReturn:
-    """Owns ``listener``, so that calls wait during a reload. Only an exception, such as Ctrl-C, ends this."""
-    port, sources, saved = listener.getsockname()[1], _sources(), set[Path]()
-    spare = _DevWorker(machine, directory)
-    try:
+    def _wait_for_save(self, worker: DevWorker) -> Sources:
+        """Returns the sources once they have changed and two scans agree, because an editor saves in several steps."""
+        previous = self._sources
         while True:
-            generated = list(renew_stubs(sources, saved, directory / "stubs"))
-            if generated:
-                print(f"generated {', '.join(map(str, generated))}")
-            sources |= {each: each.stat().st_mtime_ns for each in generated if each.suffix == ".py"}
-            for path in (*saved, *generated):  # Python's own check misses a second save within a second
-                Path(cache_from_source(str(path))).unlink(missing_ok=True)
-            with _restoring_terminal(), closing(spare) as worker:
-                worker.serve(listener)
-                spare = _DevWorker(machine, directory)
-                before, sources = sources, _wait_for_save(sources, worker, listener)
-            saved = {path for path, _ in before.items() ^ sources.items()}
-            listener = listener if listener.fileno() >= 0 else listen(port)
-            print(f"\nreloading after a change of {', '.join(sorted(map(str, saved))[:3])}")
-    finally:
-        spare.close()
-        listener.close()
+            self._refuse_calls_if_ended(worker)
+            began_s = time.monotonic()
+            latest = find_sources()
+            if latest != self._sources and latest == previous:
+                return latest
+            previous = latest
+            scan_s = time.monotonic() - began_s
+            time.sleep(max(POLL_S, PAUSE_PER_SCAN * scan_s))
+
+    def _refuse_calls_if_ended(self, worker: DevWorker) -> None:
+        status = worker.exit_status()
+        if status is None or not self._port.is_open:
+            return
+        self._port.close()
+        message = "waiting for your next save; until then, calls are refused"
+        if status < 0:  # the worker could not print a reason itself
+            message = f"{signal.strsignal(-status)}; {message}"
+        print(message)
+
+
+def _delete_bytecode(source: Path) -> None:
+    """Python compares only the size and the second of a change, so it could miss a quick second save."""
+    Path(cache_from_source(str(source))).unlink(missing_ok=True)
 
 
 @contextmanager
 def _restoring_terminal() -> Iterator[None]:
-    """A debugger that is killed at its prompt leaves the terminal without echo."""
-    mode = termios.tcgetattr(0) if os.isatty(0) else None
+    """Restores the terminal's mode, because a debugger that is killed at its prompt leaves the echo off."""
+    mode = termios.tcgetattr(STDIN) if os.isatty(STDIN) else None
     try:
         yield
     finally:
         with suppress(OSError, termios.error):
-            if mode and os.tcgetpgrp(0) == os.getpgrp():
-                termios.tcsetattr(0, termios.TCSANOW, mode)
-
-
-def _wait_for_save(sources: dict[Path, int], worker: _DevWorker, listener: socket.socket) -> dict[Path, int]:
-    """Returns the sources once they have changed, and then stayed the same for one poll."""
-    latest = sources
-    while True:
-        if listener.fileno() >= 0 and (code := worker.process.poll()) is not None:
-            listener.close()  # or calls would hang now, and run long after their callers have given up
-            print(
-                f"{signal.strsignal(-code)}; " if code < 0 else "",
-                "waiting for your next save; until then, calls are refused",
-                sep="",
-            )
-        began = time.monotonic()
-        previous, latest = latest, _sources()
-        if sources != latest == previous:
-            return latest
-        time.sleep(max(POLL_S, 5 * (time.monotonic() - began)))
-
-
-def _sources() -> dict[Path, int]:
-    """Returns the time of the last change of each watched file."""
-    found = {}
-    for folder, folders, names in os.walk("."):
-        if folder != "." and ("pyvenv.cfg" in names or "conda-meta" in folders):
-            folders.clear()
-            continue
-        folders[:] = [each for each in folders if each[0] != "." and each not in NOT_WATCHED]
-        for name in names:
-            if name.endswith((".py", ".proto")) and name[0] != ".":
-                with suppress(OSError):  # an editor is replacing it
-                    found[Path(folder, name)] = os.stat(f"{folder}/{name}").st_mtime_ns
-    return found
+            if mode is not None and not is_background_job():
+                termios.tcsetattr(STDIN, termios.TCSANOW, mode)

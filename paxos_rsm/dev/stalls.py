@@ -1,4 +1,4 @@
-"""Says where a call hangs. The worker's event loop is blocked then, so another thread has to look."""
+"""Tells the user of ``paxos-rsm dev`` where a call hangs."""
 
 import sys
 import threading
@@ -6,29 +6,53 @@ import time
 import traceback
 from typing import NoReturn
 
-from paxos_rsm.dev.machine import DevMachine
-from paxos_rsm.dev.terminal import NOT_USERS_FILES, say
+from paxos_rsm.dev.terminal import say
+from paxos_rsm.dev.tracebacks import users_frames
+from paxos_rsm.util.structs import mutable
 
 STALL_S = 2.0
-"""Seconds between two checks. A call that is running at both is reported."""
+"""Seconds between two looks at the running call. A call that is running at both is reported."""
+DEBUGGER_FILES = ("/bdb.py", "/pydevd.py")
 
 
-def report_stalls(machine: DevMachine) -> NoReturn:
-    """Prints the user's frames once for each call that takes long, unless a debugger has paused it."""
-    seen, reported = machine.running, None
-    while True:
-        time.sleep(STALL_S)
-        before, seen = seen, machine.running
-        if seen is not None and seen is before and seen is not reported:
-            reported, frame = seen, sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
-            stack = [
-                each
-                for each in traceback.extract_stack(frame)
-                if not each.filename.startswith(NOT_USERS_FILES)
-            ]
-            if not any(each.filename.endswith(("/bdb.py", "/pydevd.py")) for each in stack):
-                lines = "".join(traceback.format_list(stack)).splitlines()
-                say(
-                    f"warning: {seen[0]} is still running, and blocks all other calls. Fix it, and save",
-                    *lines,
-                )
+@mutable
+class _RunningCall:
+    """Each call gets a new instance, so ``is`` tells two calls with the same name apart."""
+
+    name: str
+    is_reported: bool = False
+
+
+class StallWatch:
+    """Reports each call that takes long, once. Such a call blocks the event loop, so another thread has to look.
+
+    The main thread notes the start and the end of its calls, and that other thread runs :meth:`watch_forever`.
+    """
+
+    def __init__(self) -> None:
+        self._running: _RunningCall | None = None
+
+    def note_start(self, name: str) -> None:
+        self._running = _RunningCall(name)
+
+    def note_end(self) -> None:
+        self._running = None
+
+    def watch_forever(self) -> NoReturn:
+        while True:
+            call = self._running
+            time.sleep(STALL_S)
+            if call is not None and call is self._running and not call.is_reported:
+                call.is_reported = True
+                _say_where_it_hangs(call.name)
+
+
+def _say_where_it_hangs(name: str) -> None:
+    """Prints the user's frames of the main thread, unless a debugger has paused it."""
+    main_thread_id = threading.main_thread().ident or 0
+    innermost = sys._current_frames()[main_thread_id]  # noqa: SLF001
+    frames = users_frames(traceback.extract_stack(innermost))
+    if any(frame.filename.endswith(DEBUGGER_FILES) for frame in frames):
+        return
+    lines = "".join(traceback.format_list(frames)).splitlines()
+    say(f"warning: {name} is still running, and blocks all other calls. Fix it, and save", *lines)

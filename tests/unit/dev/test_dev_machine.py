@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from paxos_rsm.dev import checks, terminal
+from paxos_rsm.dev import check_budget, checks, muting, state_prompt, terminal
 from paxos_rsm.dev.journal import CallJournal
 from paxos_rsm.dev.machine import DevMachine
 from paxos_rsm.errors import ConfigError
@@ -80,7 +80,7 @@ def printed(capsys):
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
-    monkeypatch.setattr(checks, "SAVED_S_MAX", 1e6)  # a busy machine must not skip checks
+    monkeypatch.setattr(check_budget, "SAVED_S_MAX", 1e6)  # a busy machine must not skip checks
 
     def start(cls=Rooms):
         dev = DevMachine(cls(), CallJournal(tmp_path / "calls"))
@@ -232,12 +232,15 @@ def test_a_query_may_fill_a_cache_and_the_checks_do_not_count_as_reading_the_tim
 
 @pytest.mark.parametrize(
     ("limit", "warning"),
-    [({"VALUES_MAX": 2}, checks.TOO_LARGE), ({"SHARE": 1e-12, "SAVED_S_MAX": 0}, checks.TOO_BUSY)],
+    [
+        ({"checks.VALUES_MAX": 2}, checks.TOO_LARGE),
+        ({"check_budget.SHARE": 1e-12, "check_budget.SAVED_S_MAX": 0}, checks.TOO_BUSY),
+    ],
 )
 def test_the_checks_give_up_and_say_so(start, printed, monkeypatch, limit, warning):
     dev = start()
     for name, value in limit.items():
-        monkeypatch.setattr(checks, name, value)
+        monkeypatch.setattr(f"paxos_rsm.dev.{name}", value)
     for slot in range(1, 5):
         book(dev, slot, number=slot)
     assert (output := printed()).count("warning") == output.count(warning) == 1
@@ -254,8 +257,8 @@ def test_only_the_thread_of_a_replay_is_muted(printed, monkeypatch, caplog, requ
     with monkeypatch.context() as patch:
         patch.setattr(sys, "stdout", sys.stdout)
         patch.setattr(sys, "stderr", sys.stderr)
-        terminal.allow_muting()
-        with terminal.unnoticed():
+        muting.allow_muting()
+        with muting.muted():
             speak("replayed")
             (other := threading.Thread(target=speak, args=["other"])).start()
             other.join()
@@ -279,7 +282,7 @@ def test_the_caller_learns_the_exception(start):
 
 def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_changes(start, monkeypatch):
     runs, now = [], [100]
-    monkeypatch.setattr("paxos_rsm.dev.machine.time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr("paxos_rsm.dev.paused_queries.time", SimpleNamespace(monotonic=lambda: now[0]))
 
     def wait(seconds=10):
         now[0] += seconds
@@ -303,11 +306,11 @@ def test_the_copies_of_a_paused_query_do_not_run_until_time_passes_or_the_state_
         ("rooms[a7].number", ["self.rooms['a7'].number = 0"]),
         (" zoé", ["self.rooms['a7'] = Room(number=0, guest='Zoé')"]),
         ("5", ["self.rooms['b'] = [5]", "self.total = 5"]),
-        ("Bob", [f"nothing in the state contains Bob. {terminal.HINT}"]),
+        ("Bob", [f"nothing in the state contains Bob. {state_prompt.HINT}"]),
     ],
 )
 def test_typed_text_selects_parts_of_the_state(printed, typed, lines):
-    terminal.say_state(SimpleNamespace(rooms={"a7": Room(guest="Zoé"), "b": [5]}, total=5), typed)
+    state_prompt.say_state(SimpleNamespace(rooms={"a7": Room(guest="Zoé"), "b": [5]}, total=5), typed)
     assert printed().splitlines() == lines
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm.core.datadir.directory import lock_directory
 from paxos_rsm.core.wal.files import RealFiles
-from paxos_rsm.dev import reloader
+from paxos_rsm.dev import sources
 from tests.unit.cli.helpers import refused
 
 
@@ -41,4 +41,4 @@ def test_environments_and_hidden_files_are_not_watched():
     for name in (*watched, "a.txt", ".#a.py", ".git/c.py", "env/pyvenv.cfg", "env/bin/d.py", "env/e.py"):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).touch()
-    assert sorted(map(str, reloader._sources())) == watched
+    assert sorted(map(str, sources.find_sources())) == watched

@@ -1,0 +1,38 @@
+"""Tells the user of ``paxos-rsm dev`` why the worker cannot start or continue."""
+
+from paxos_rsm.dev.terminal import say
+from paxos_rsm.dev.tracebacks import users_traceback
+from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError
+
+WOULD_STOP_CLUSTER = (
+    "This would stop every member of a cluster. It runs again after a save, unless you start with --fresh"
+)
+NO_STUBS = "Stubs are generated only for the protos directly in this folder, and only with grpcio-tools"
+
+
+def say_fatal_error(error: BaseException) -> None:
+    """Prints the traceback if the user's code has raised the error, and otherwise only our message."""
+    users_error = _users_error_in(error)
+    if users_error is None:
+        say(f"Error: {error}")
+        return
+    for line in users_traceback(users_error):
+        say(line)
+    if isinstance(error, MachineFailed):
+        say(WOULD_STOP_CLUSTER)
+    elif _is_missing_stub(users_error):
+        say(NO_STUBS)
+
+
+def _users_error_in(error: BaseException) -> BaseException | None:
+    """Returns the exception that the user's code has raised, or None if the error is the server's own."""
+    if isinstance(error, ConfigError | MachineFailed):  # the server wraps the user's exceptions in these
+        return error.__cause__
+    is_from_replay = hasattr(error, "__notes__")  # the replay adds a note that names the call
+    if isinstance(error, PaxosRsmError) and not is_from_replay:
+        return None
+    return error
+
+
+def _is_missing_stub(error: BaseException) -> bool:
+    return isinstance(error, ModuleNotFoundError) and "_pb2" in (error.name or "")

@@ -1,0 +1,83 @@
+"""Shows the state when the user presses Enter in the terminal of ``paxos-rsm dev``."""
+
+import asyncio
+import os
+import re
+import select
+import sys
+from contextlib import suppress
+
+from paxos_rsm.dev.muting import muted
+from paxos_rsm.dev.terminal import STDIN, is_background_job
+from paxos_rsm.util.printable import printable
+from paxos_rsm.util.states.outline import Outline, outline_of, state_of
+from paxos_rsm.util.states.show import lines_of_state, lines_of_value
+
+POLL_S = 0.05
+"""Seconds between two looks at the input."""
+INPUT_BYTES_MAX = 4096
+SCREEN_LINES = 24
+"""Lines beyond which the output ends with a hint on how to see less."""
+HINT = "Before Enter, you can type a text to search for, or an expression about self"
+MENTIONS_SELF = re.compile(r"\bself\.")
+
+
+async def show_state_on_enter(machine: object) -> None:
+    """Answers typed lines until the input ends. It runs on the server's event loop, and thus between two calls."""
+    with suppress(OSError):  # nohup makes the input unreadable
+        while True:
+            await _wait_for_unclaimed_input()
+            typed = os.read(STDIN, INPUT_BYTES_MAX)
+            if not typed:
+                return
+            last_line = typed.splitlines()[-1]
+            say_state(machine, last_line.decode(errors="replace"))
+
+
+async def _wait_for_unclaimed_input() -> None:
+    """Returns once input has waited for a whole poll. A debugger in another thread would have read it by then."""
+    had_input = False
+    while True:
+        await asyncio.sleep(POLL_S)
+        has_input = _has_input()
+        if had_input and has_input:
+            return
+        had_input = has_input
+
+
+def _has_input() -> bool:
+    if is_background_job():
+        return False
+    ready, _, _ = select.select([STDIN], [], [], 0)
+    return bool(ready)
+
+
+def say_state(machine: object, typed: str = "") -> None:
+    """Prints the value of an expression about ``self``, or the parts of the state that contain the typed text."""
+    typed = typed.strip()
+    with muted():
+        if MENTIONS_SELF.search(typed):
+            lines = lines_of_value(typed, _evaluate(typed, machine))
+        else:
+            lines = lines_of_state(state_of(machine), containing=typed)
+
+    if lines:
+        print(*lines, sep="\n")
+    elif typed:
+        print(f"nothing in the state contains {printable(typed)}. {HINT}")
+    else:
+        print("the instance has no attributes yet")
+    if len(lines) > SCREEN_LINES:
+        print(f"{len(lines)} lines. {HINT}")
+
+
+def _evaluate(expression: str, machine: object) -> Outline:
+    """Returns the value or the error of an expression, which may use the names of the machine's module."""
+    try:
+        module = sys.modules[type(machine).__module__]
+        value = eval(expression, {**vars(module), "self": machine})
+    except Exception as error:
+        return Outline(f"{type(error).__name__}: {error}")
+    if callable(value):
+        return Outline(repr(value))
+    return outline_of(value)
