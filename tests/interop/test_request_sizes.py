@@ -111,11 +111,9 @@ async def check(command, port, batches, environment=None):
     assert [line for line in ended.output.splitlines() if line.startswith(tuple(arguments))] == expected
 
 
-GRPCIO = sys.executable, str(FOLDER / "sizes_client_grpcio.py")
-
-
 async def test_grpcio(member, batches):
-    await check(GRPCIO, member.client_port, batches)
+    command = sys.executable, str(FOLDER / "sizes_client_grpcio.py")
+    await check(command, member.client_port, batches)
 
 
 @pytest.mark.parametrize("modules", [programs.old_node_modules, programs.node_modules], ids=["old", "new"])
@@ -133,8 +131,10 @@ async def test_grpc_java(member, batches):
 
 
 async def test_nginx(member, batches, tmp_path):
+    """The client ends its requests with a separate frame, so nginx has to send one, too."""
+    command = programs.command("node"), str(FOLDER / "sizes_client.js")
     async with grpc_nginx(member.client_port, tmp_path) as port:
-        await check(GRPCIO, port, batches)
+        await check(command, port, batches, {"NODE_PATH": str(programs.old_node_modules())})
 
 
 async def test_rusts_etcd_client(tmp_path):
