@@ -5,6 +5,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from typing import Any, NoReturn
 from weakref import WeakKeyDictionary
 
@@ -27,7 +28,7 @@ RESTORED = "the cluster was restored from a backup, so this stream may have miss
 ServiceError = grpc.aio.AioRpcError
 """What a failed call raises. See :func:`rpc_error`."""
 
-_commands: WeakKeyDictionary[Any, dict[str, float]] = WeakKeyDictionary()
+_known_commands: WeakKeyDictionary[Any, dict[str, float]] = WeakKeyDictionary()
 """For each client, the time until which a path counts as a command. A program may make a channel for each call."""
 
 
@@ -76,44 +77,75 @@ class ServiceChannel:
     stream_stream = stream_unary
 
     def _function(self, path: str, finish: Callable[["ForwardedCall"], Any]) -> Callable[..., Any]:
+        """Returns the function of a stub. ``finish`` turns each of its calls into what the stub returns."""
         try:
             method = find_method(path)
         except KeyError:
             raise ValueError(f"first import the _pb2 module that defines {path}. {NO_PROTO_PLUS}") from None
 
         def call(request: Any, timeout: float | None = None, metadata: Iterable[Any] | None = None) -> Any:
-            data, metadata = serialized_request(method, request), list(metadata or ())
-            if unlisted := sorted({key for key, _ in metadata} - self._keys):
-                raise ValueError(f"metadata is logged. Omit {unlisted}, or list it in metadata_keys")
-            caller = dict(metadata).get(calls.CALLER)
-            metadata = calls.logged_metadata(metadata, self._keys - {calls.CALLER}, caller)
-            encoded = calls.encode_call(path, data, metadata)
+            data = serialized_request(method, request)
+            encoded = calls.encode_call(path, data, self._logged(list(metadata or ())))
             return finish(ForwardedCall(self._client, method, encoded, timeout, math.inf))
 
         return call
+
+    def _logged(self, metadata: list[Any]) -> list[Any]:
+        """Returns a call's metadata as the log has it. Raises ValueError for a key that the channel does not allow."""
+        if not metadata:
+            return metadata
+        unlisted = {key for key, _ in metadata} - self._keys
+        if unlisted:
+            raise ValueError(f"metadata is logged. Omit {sorted(unlisted)}, or list it in metadata_keys")
+        caller = dict(metadata).get(calls.CALLER)
+        return calls.logged_metadata(metadata, self._keys - {calls.CALLER}, caller)
+
+
+class _SendAs(Enum):
+    """How a call is sent next."""
+
+    COMMAND = auto()
+    QUERY = auto()
+    """A query that the member answers at once. The answer may be that the method is a command."""
+    WAITING_QUERY = auto()
+    """A query that the member may postpone until the state changes. Members pace these, so streams always use them."""
 
 
 class ForwardedCall:
     """Sends the commands and queries of one call. ``for`` or ``async for`` yields its responses, or raises RpcError.
 
-    Only the members know which methods are queries. So a call is sent as one, unless a member has recently answered
-    that it is a command. A query is repeated until it has an answer, or a last page.
+    Only the members know which methods are queries. So a unary call begins as a query, unless a member has recently
+    answered that it is a command. Each result then decides what follows:
+
+    =====================  ===========================================================
+    Result                 Next step
+    =====================  ===========================================================
+    ``NO_ANSWER``          the same call, as a waiting query
+    a page of a stream     the page's next query, or the end after the last page
+    "this is a command"    the same call, as a command
+    any other              the end, with this response or failure
+    =====================  ===========================================================
     """
 
     def __init__(
         self, client: Any, method: UserMethod, encoded: bytes, timeout_s: float | None, request_s: float
     ) -> None:
         """``timeout_s`` limits the call, and ``request_s`` each request. Without ``timeout_s``, the client decides."""
-        self._client, self._method = client, method
+        self._client = client
+        self._method = method
         self._request_s = None if timeout_s is None else request_s
         self._deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
         self._next = encoded
         """The command or query to send. Empty when the call has ended."""
-        self._commands = _commands.setdefault(client, {})
-        self._is_query = self._commands.get(method.path, -math.inf) < time.monotonic()
-        self._waits = method.is_stream  # a member paces the queries that wait
         self._restores: int | None = None
-        """How many restores the client had seen at the first page of this stream."""
+        """How many restores the client had seen at the previous page of this stream."""
+        self._known_commands = _known_commands.setdefault(client, {})
+        if method.is_stream:
+            self._send_as = _SendAs.WAITING_QUERY
+        elif time.monotonic() <= self._known_commands.get(method.path, -math.inf):
+            self._send_as = _SendAs.COMMAND
+        else:
+            self._send_as = _SendAs.QUERY
 
     def __iter__(self) -> Iterator[Any]:
         with _as_rpc_errors():
@@ -123,42 +155,55 @@ class ForwardedCall:
     async def __aiter__(self) -> AsyncIterator[Any]:
         with _as_rpc_errors():
             while self._next:
-                for response in self._receive(await self._send()):
+                result = await self._send()
+                for response in self._receive(result):
                     yield response
 
     def _send(self) -> Any:
-        """Returns the next result, or its awaitable."""
-        if (left_s := self._deadline - time.monotonic()) <= 0:
+        """Returns the next result, or an awaitable of it if the client is asynchronous."""
+        left_s = self._deadline - time.monotonic()
+        if left_s <= 0:
             raise StatusError(StatusCode.DEADLINE_EXCEEDED, "the deadline has passed")
-        client, timeout_s = self._client, self._request_s and min(left_s, self._request_s)
-        if not self._waits:
-            return (client.query if self._is_query else client.submit)(self._next, timeout_s=timeout_s)
+        timeout_s = None if self._request_s is None else min(left_s, self._request_s)
+        if self._send_as is _SendAs.COMMAND:
+            return self._client.submit(self._next, timeout_s=timeout_s)
+        if self._send_as is _SendAs.QUERY:
+            return self._client.query(self._next, timeout_s=timeout_s)
         wait_s = min(left_s, calls.WAIT_S)
-        return client.query(
-            self._next, wait_s=wait_s, timeout_s=timeout_s and min(timeout_s, left_s - wait_s) + REPLY_S
-        )
+        if timeout_s:  # the client adds it to the wait
+            timeout_s = min(timeout_s, left_s - wait_s) + REPLY_S
+        return self._client.query(self._next, wait_s=wait_s, timeout_s=timeout_s)
 
     def _receive(self, result: bytes) -> Iterator[Any]:
         """Yields the responses in a result, and notes what to send next."""
-        method, self._waits = self._method, self._is_query
+        method = self._method
         if method.is_stream:
-            before, self._restores = self._restores, _restores_of(self._client)
-            if before not in (None, self._restores):
-                raise StatusError(StatusCode.ABORTED, RESTORED)
-        if self._is_query and result == calls.NO_ANSWER:
-            return
-        if method.is_stream:
-            page = calls.decode_result(result)
-            self._next = page.next_query
-            yield from map(method.response_type.FromString, page.streamed)
-            if not page.next_query:
-                calls.response_of(result)  # raises the status of a failure
-        elif self._is_query and result == calls.not_a_query(method.name):
-            self._is_query = self._waits = False
-            self._commands[method.path] = time.monotonic() + REMEMBER_S
-        else:
-            command, self._next = b"" if self._is_query else self._next, b""
+            yield from self._receive_page(result)
+        elif self._send_as is _SendAs.COMMAND:
+            command = self._next
+            self._next = b""
             yield method.response_type.FromString(calls.response_of(result, command))
+        elif result == calls.NO_ANSWER:
+            self._send_as = _SendAs.WAITING_QUERY
+        elif result == calls.not_a_query(method.name):
+            self._send_as = _SendAs.COMMAND
+            self._known_commands[method.path] = time.monotonic() + REMEMBER_S
+        else:
+            self._next = b""
+            yield method.response_type.FromString(calls.response_of(result))
+
+    def _receive_page(self, result: bytes) -> Iterator[Any]:
+        restores = _restores_of(self._client)
+        if self._restores is not None and restores != self._restores:
+            raise StatusError(StatusCode.ABORTED, RESTORED)
+        self._restores = restores
+        if result == calls.NO_ANSWER:
+            return
+        page = calls.decode_result(result)
+        self._next = page.next_query
+        yield from map(self._method.response_type.FromString, page.streamed)
+        if not page.next_query:
+            calls.response_of(result)  # raises the status of a failure
 
 
 def serialized_request(method: UserMethod, request: Any) -> bytes:
@@ -169,10 +214,11 @@ def serialized_request(method: UserMethod, request: Any) -> bytes:
 
 def declare_commands(client: Any, paths: Iterable[str]) -> None:
     """Spares the calls of a client their first attempt as a query. It suits only a client inside a member."""
-    _commands[client] = dict.fromkeys(paths, math.inf)
+    _known_commands[client] = dict.fromkeys(paths, math.inf)
 
 
 def is_async(client: Any) -> bool:
+    """Whether the calls of a client must be awaited. Raises TypeError if it is no client."""
     if not hasattr(client, "submit"):
         raise TypeError(
             f"a replicated service takes a Client, AsyncClient or Server, not {client!r}. "
@@ -183,8 +229,11 @@ def is_async(client: Any) -> bool:
 
 def _restores_of(client: Any) -> int:
     """Returns how often a client has followed a restored cluster. An embedded server never does."""
-    core = getattr(getattr(client, "_async", client), "_core", None)
-    return 0 if core is None else int(core.session.cluster.replacements)
+    async_client = getattr(client, "_async", client)  # a Client wraps an AsyncClient
+    core = getattr(async_client, "_core", None)
+    if core is None:
+        return 0
+    return int(core.session.cluster.replacements)
 
 
 def _response(call: ForwardedCall) -> Any:
@@ -199,16 +248,24 @@ async def _response_async(call: ForwardedCall) -> Any:
 
 @contextmanager
 def _as_rpc_errors() -> Iterator[None]:
+    """Turns failures into grpc.RpcError. An error of the client stays visible as the ``__cause__``."""
     try:
         yield
     except StatusError as error:
         raise rpc_error(error.code, error.details, *error.trailers) from None
     except ClientError as error:
-        code = next((code for code, kind in ERRORS.items() if isinstance(error, kind)), StatusCode.UNKNOWN)
-        raise rpc_error(StatusCode(code), str(error)) from error
+        raise rpc_error(_code_for(error), str(error)) from error
+
+
+def _code_for(error: ClientError) -> StatusCode:
+    for code, error_type in ERRORS.items():
+        if isinstance(error, error_type):
+            return StatusCode(code)
+    return StatusCode.UNKNOWN
 
 
 def rpc_error(code: StatusCode, details: str, *trailers: tuple[str, str | bytes]) -> grpc.RpcError:
     """Returns grpcio's only public error with ``code()`` and ``details()``. It suits blocking callers too."""
-    initial, trailing = grpc.aio.Metadata(), grpc.aio.Metadata(*trailers)
+    initial = grpc.aio.Metadata()
+    trailing = grpc.aio.Metadata(*trailers)
     return ServiceError(grpc.StatusCode[code.name], initial, trailing, details)

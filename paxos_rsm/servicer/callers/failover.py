@@ -1,21 +1,30 @@
-"""Failover for callers without a session, at service ports or fronts. An idempotency key makes their retries safe."""
+"""Tries a call of a FailoverChannel at one member after the other. Its idempotency key makes the retries safe.
+
+After a failed attempt, the first matching row decides (docs/reference/services.md#failoverchannel):
+
+===================================================  ===============================================
+The attempt                                          The call
+===================================================  ===============================================
+was short, and the method needs its full time        tries the same member again, with all its time
+has the trailer that forbids retries                 raises the error unchanged
+has given a response, or names a delay for retries   raises
+has a code in ``FAILURES``                           goes to the next member
+has any other code                                   raises
+===================================================  ===============================================
+"""
 
 import asyncio
-import copy
 import math
-import os
-import random
 import time
-import uuid
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from functools import partial
-from itertools import cycle
-from typing import Any, TypeAlias
+from collections.abc import AsyncIterator, Iterator
+from enum import Enum, auto
+from typing import Any
 
 import grpc
 
 from paxos_rsm.servicer.callers.channel import rpc_error
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY, PUSHBACK, SHORT_ATTEMPT
+from paxos_rsm.servicer.messages.calls import NO_RETRY, NOT_EXECUTED, PUSHBACK, SHORT_ATTEMPT
+from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode
 
 __tracebackhide__ = True  # pytest: show the line that has called the stub
@@ -26,8 +35,6 @@ RETRY_S = 45.0
 """Seconds after which no attempt begins. With ``--session-timeout-ms``, this stays below ``idempotency_ms``."""
 PAUSE_S = 0.2
 """Seconds to wait after all members have failed."""
-NOT_EXECUTED = "not executed: "
-"""How members begin the details of a refusal, whatever its code."""
 FAILURES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 """Codes after which another member may do better. A grpcio server that stops cancels its calls."""
 REFUSALS = (
@@ -37,235 +44,220 @@ REFUSALS = (
 )
 """Codes that tell a caller that its command has not run."""
 
-Begin: TypeAlias = Callable[[int, float | None, bool], Any]
-"""Makes an attempt at a member, with a timeout, which may be shorter than the call's. Returns what grpcio returns."""
 
-
-class FailoverChannel:
-    """A channel for generated stubs that tries one member after the other, with one idempotency key for each call.
-
-    ::
-
-        bank = BankStub(FailoverChannel([grpc.secure_channel(each, credentials) for each in members]))
-        bank.Transfer(request, timeout=30)
-
-    A call is repeated after UNAVAILABLE, DEADLINE_EXCEEDED and CANCELLED, until its ``timeout``. No attempt begins
-    after 45 s. If it then raises one of these, its command may have run once. A stream is a generator, and fails over
-    only until its first response. A method with :func:`not_replicated` is never repeated for being slow.
-
-    :param channels: a grpcio channel to each service port or front. You close them yourself. With those of
-        ``grpc.aio``, await the calls.
-    """
-
-    def __init__(self, channels: Iterable[Any]) -> None:
-        self._channels = list(channels) if hasattr(channels, "__iter__") else []
-        kinds = {isinstance(each, grpc.aio.Channel) for each in self._channels}
-        if len(kinds) != 1 or not all(hasattr(each, "unary_unary") for each in self._channels):
-            raise TypeError(
-                "FailoverChannel takes a list of grpcio's channels, either all blocking or all of grpc.aio, such as "
-                "[grpc.insecure_channel(address)]. For a Client, use a ServiceChannel"
-            )
-        [self._is_async] = kinds
-        random.SystemRandom().shuffle(self._channels)  # spreads the callers
-        self._members, self._turns = _Members(len(self._channels)), cycle(range(len(self._channels)))
-
-    def unary_unary(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
-        """Returns the function that calls a method. The constructor of a stub uses this."""
-        methods = [each.unary_unary(*arguments, **options) for each in self._channels]
-        return partial(self._call, _Attempted(methods), _response_async if self._is_async else _response)
-
-    def unary_stream(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
-        """Like :meth:`unary_unary`, for a method that streams its responses."""
-        methods = [each.unary_stream(*arguments, **options) for each in self._channels]
-        finish = _responses_async if self._is_async else _responses
-        return partial(self._call, _Attempted(methods, is_stream=True), finish)
-
-    def stream_unary(self, *arguments: Any, **options: Any) -> Any:
-        """Returns a function without failover, and without a key. Each of its calls goes to the next member."""
-        return _InTurn(self._turns, [each.stream_unary(*arguments, **options) for each in self._channels])
-
-    def stream_stream(self, *arguments: Any, **options: Any) -> Any:
-        """Like :meth:`stream_unary`."""
-        return _InTurn(self._turns, [each.stream_stream(*arguments, **options) for each in self._channels])
-
-    def _call(
-        self,
-        method: "_Attempted",
-        finish: Callable[[Callable[[], "_CallAttempts"]], Any],
-        request: Any,
-        timeout: float | None = None,
-        metadata: Iterable[Any] | None = None,
-        credentials: Any = None,
-        wait_for_ready: bool | None = None,
-        compression: Any = None,
-    ) -> Any:
-        keyed = _with_one_key(metadata or ())
-        request = copy.deepcopy(request)  # a key fits only one request, and the caller may reuse its object
-
-        def begin(member: int, timeout_s: float | None, is_short: bool) -> Any:
-            sent = (*keyed, SHORT_ATTEMPT) if is_short else keyed
-            options = {"credentials": credentials, "wait_for_ready": False, "compression": compression}
-            return method.functions[member](request, timeout=timeout_s, metadata=sent, **options)
-
-        timeout_s = math.inf if timeout is None else timeout
-        return finish(partial(_CallAttempts, self._members, method, begin, timeout_s))
-
-
-def _with_one_key(metadata: Iterable[Any]) -> tuple[Any, ...]:
-    """Returns the metadata with the caller's first key, or a new one. Interceptors may keep only one value per name."""
-    pairs = [(os.fsdecode(name), value) for name, value in metadata]  # a name may be bytes
-    # HTTP/2 drops the spaces around a value.
-    keys = (value for name, value in pairs if name == IDEMPOTENCY_KEY and value and value.strip())
-    others = (each for each in pairs if each[0] != IDEMPOTENCY_KEY)
-    return (IDEMPOTENCY_KEY, next(keys, None) or uuid.uuid4().hex), *others
-
-
-class _Attempted:
-    """A method of a stub, with its function at each member."""
-
-    def __init__(self, functions: list[Any], *, is_stream: bool = False) -> None:
-        self.functions, self.is_stream = functions, is_stream
-        self.needs_full_time = is_stream
-        """Whether silence says nothing about a member, as in a watch or a method with ``@not_replicated``."""
-
-
-class _InTurn:
-    """A method that takes a stream, which cannot be sent again. The caller's own retry reaches another member."""
-
-    def __init__(self, turns: Iterator[int], functions: list[Any]) -> None:
-        self._functions = map(functions.__getitem__, turns)
-
-    def __call__(self, *arguments: Any, **options: Any) -> Any:
-        return next(self._functions)(*arguments, **options)
-
-    def __getattr__(self, name: str) -> Any:  # future and with_call
-        return getattr(next(self._functions), name)
-
-
-class _Members:
-    """Remembers where calls begin, so that only the first ones wait for a member that has failed."""
+class MemberOrder:
+    """Remembers where the calls of a channel begin, so that only the first ones wait for a member that has failed."""
 
     def __init__(self, count: int) -> None:
-        self.count, self.first = count, 0
+        self.count = count
+        self.first = 0
 
-    def after(self, failed: int) -> int:
+    def move_past(self, failed: int) -> int:
+        """Returns the member after one that has failed. New calls no longer begin at the failed one."""
         following = (failed + 1) % self.count
         if self.first == failed:
             self.first = following
         return following
 
 
+class StubMethod:
+    """A method of a stub, with grpcio's function for each member."""
+
+    def __init__(self, functions: list[Any], members: MemberOrder, *, is_stream: bool) -> None:
+        self.functions = functions
+        self.members = members
+        self.is_stream = is_stream
+        self.needs_full_time = is_stream
+        """Whether silence says nothing about a member, as in a watch or a method with ``@not_replicated``."""
+
+
+@record
+class KeyedCall:
+    """What all attempts of one call have in common."""
+
+    method: StubMethod
+    request: Any
+    metadata: tuple[Any, ...]
+    """It has exactly one idempotency key."""
+    timeout_s: float
+    options: dict[str, Any]
+    """The other arguments for grpcio."""
+
+
+class _AfterFailure(Enum):
+    """The right-hand column of the table above."""
+
+    RETRY_WITH_FULL_TIME = auto()
+    RAISE_UNCHANGED = auto()
+    RAISE = auto()
+    NEXT_MEMBER = auto()
+
+
 class _CallAttempts:
     """Decides where and for how long one call is tried, and which error it ends with.
 
-    Invariants:
+    A *short* attempt gets only a part of the call's time, so that a frozen member does not use it all. Invariants:
 
     - No attempt begins more than ``RETRY_S`` after the first.
     - Once an attempt may have run, the call raises no error that denies it. The caller would use a new key.
     """
 
-    def __init__(self, members: _Members, method: _Attempted, begin: Begin, timeout_s: float) -> None:
-        self._members, self._method, self._begin, self._timeout_s = members, method, begin, timeout_s
-        self._member, self._share_s, self._failures = members.first, FIRST_ATTEMPT_S, 0
-        self._began_at, self._began_on_wall = time.monotonic(), time.time()
+    def __init__(self, call: KeyedCall) -> None:
+        self.has_response = False
+        self._call = call
+        self._method = call.method
+        self._began_at = time.monotonic()
+        self._began_on_wall = time.time()
+        self._member = call.method.members.first
+        self._short_attempt_s = FIRST_ATTEMPT_S
+        self._is_short = False
+        """Whether the latest attempt is short."""
+        self._timeout_s: float | None = None
+        """The timeout of the latest attempt."""
+        self._failures = 0
+        self._may_have_run = False
         self._error: grpc.RpcError | None = None
         """What the call raises if no further attempt begins."""
-        self._may_have_run = self._is_short = self.has_response = False
 
-    def next(self) -> Callable[[], Any]:
-        """Returns the function that makes the next attempt. Raises the call's error if it is too late for one."""
+    def plan_next(self) -> None:
+        """Decides how long the next attempt may take. Raises the call's error if it is too late for one."""
         spent_s = time.monotonic() - self._began_at
         age_s = max(spent_s, time.time() - self._began_on_wall)  # only the wall clock counts a suspend
-        left_s = self._timeout_s - spent_s
+        left_s = self._call.timeout_s - spent_s
         if self._error is not None and (age_s > RETRY_S or left_s <= 0):
             raise self._error
         # A query may wait for a change. So the last attempt gets all remaining time.
-        is_last = left_s <= self._share_s or age_s + self._share_s >= RETRY_S - FIRST_ATTEMPT_S
-        self._is_short = not (is_last or self._method.needs_full_time)
-        timeout_s = self._share_s if self._is_short else None if left_s == math.inf else left_s
-        return partial(self._attempt, timeout_s)
+        leaves_time = left_s > self._short_attempt_s
+        leaves_retry = age_s + self._short_attempt_s < RETRY_S - FIRST_ATTEMPT_S
+        self._is_short = leaves_time and leaves_retry and not self._method.needs_full_time
+        if self._is_short:
+            self._timeout_s = self._short_attempt_s
+        else:
+            self._timeout_s = None if left_s == math.inf else left_s
 
-    def _attempt(self, timeout_s: float | None) -> Any:
+    def send(self) -> Any:
+        """Makes the planned attempt, and returns what grpcio returns."""
+        call = self._call
+        function = self._method.functions[self._member]
+        metadata = (*call.metadata, SHORT_ATTEMPT) if self._is_short else call.metadata
         try:
-            return self._begin(self._member, timeout_s, self._is_short)
-        except (ValueError, grpc.aio.UsageError) as closed:
+            return function(call.request, timeout=self._timeout_s, metadata=metadata, **call.options)
+        except (ValueError, grpc.aio.UsageError) as closed:  # the program has closed the channel
             if self._error is None:
                 raise
             reason = f"an earlier attempt may have run, and no other can follow: {closed}"
-            raise rpc_error(StatusCode.CANCELLED, reason, (PUSHBACK, "-1")) from None
+            raise rpc_error(StatusCode.CANCELLED, reason, NO_RETRY) from None
 
-    def pause_s(self, error: Any) -> float:
-        """Returns the seconds to wait after a failed attempt. Raises the call's error if a retry cannot help."""
-        code, details = error.code(), error.details() or ""
-        trailers = dict(iter(error.trailing_metadata() or ()))
-        if SHORT_ATTEMPT in trailers.items() and self._is_short:
-            self._method.needs_full_time = True
-            return 0
-        if (pushback := trailers.get(PUSHBACK)) == "-1":
-            raise error  # the command's own failure, which its key keeps
-        is_refusal, self._error = details.startswith(NOT_EXECUTED), error
-        if self._may_have_run and (is_refusal or (code in REFUSALS and not self._method.is_stream)):
-            reason = f"an earlier attempt may have run. The last got {code.name}: {details.replace(NOT_EXECUTED, '')}"
-            self._error = rpc_error(StatusCode.UNAVAILABLE, reason)
-        if self.has_response or pushback or code not in FAILURES:
-            raise self._error
-        self._may_have_run |= not is_refusal
-        self._share_s *= 2 if code is grpc.StatusCode.DEADLINE_EXCEEDED else 1
-        self._member, self._failures = self._members.after(self._member), self._failures + 1
-        return 0 if self._failures % self._members.count else PAUSE_S
+    def note_failure(self, error: Any) -> float:
+        """Returns the seconds to wait before the next attempt. Raises the call's error if a retry cannot help."""
+        match self._after_failure(error):
+            case _AfterFailure.RETRY_WITH_FULL_TIME:
+                self._method.needs_full_time = True
+                return 0
+            case _AfterFailure.RAISE_UNCHANGED:
+                raise error
+            case _AfterFailure.RAISE:
+                raise self._without_denial(error)
+            case _AfterFailure.NEXT_MEMBER:
+                self._error = self._without_denial(error)
+                return self._move_on(error)
+
+    def _after_failure(self, error: Any) -> _AfterFailure:
+        trailers = dict(iter(error.trailing_metadata() or ()))  # it may be a tuple, or aio's Metadata
+        if self._is_short and SHORT_ATTEMPT in trailers.items():
+            return _AfterFailure.RETRY_WITH_FULL_TIME
+        if NO_RETRY in trailers.items():  # the command's own failure, which its key keeps
+            return _AfterFailure.RAISE_UNCHANGED
+        if self.has_response or trailers.get(PUSHBACK):
+            return _AfterFailure.RAISE
+        if error.code() in FAILURES:
+            return _AfterFailure.NEXT_MEMBER
+        return _AfterFailure.RAISE
+
+    def _without_denial(self, error: Any) -> Any:
+        """Returns the error of an attempt, or UNAVAILABLE if that error would deny an earlier attempt's effect."""
+        code = error.code()
+        denies_effect = _is_refusal(error) or (code in REFUSALS and not self._method.is_stream)
+        if not (self._may_have_run and denies_effect):
+            return error
+        details = (error.details() or "").replace(NOT_EXECUTED, "")
+        reason = f"an earlier attempt may have run. The last got {code.name}: {details}"
+        return rpc_error(StatusCode.UNAVAILABLE, reason)
+
+    def _move_on(self, error: Any) -> float:
+        """Chooses the next member, and returns the seconds to wait. The call pauses after each full round."""
+        if not _is_refusal(error):
+            self._may_have_run = True
+        if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+            self._short_attempt_s *= 2
+        members = self._method.members
+        self._member = members.move_past(self._member)
+        self._failures += 1
+        is_round_over = self._failures % members.count == 0
+        return PAUSE_S if is_round_over else 0
 
 
-def _response(start: Callable[[], _CallAttempts]) -> Any:
-    attempts = start()
+def _is_refusal(error: Any) -> bool:
+    """Whether a member says that it has not executed the attempt."""
+    return (error.details() or "").startswith(NOT_EXECUTED)
+
+
+# ---- one loop for each kind of channel and each kind of method ---------------------------------------------
+
+
+def response(call: KeyedCall) -> Any:
+    attempts = _CallAttempts(call)
     while True:
-        attempt = attempts.next()
+        attempts.plan_next()
         try:
-            return attempt()
+            return attempts.send()
         except grpc.RpcError as error:
-            time.sleep(attempts.pause_s(error))
+            time.sleep(attempts.note_failure(error))
 
 
-async def _response_async(start: Callable[[], _CallAttempts]) -> Any:
-    attempts = start()
+async def response_async(call: KeyedCall) -> Any:
+    attempts = _CallAttempts(call)
     while True:
-        attempt = attempts.next()
+        attempts.plan_next()
         try:
-            return await attempt()
+            return await attempts.send()
         except grpc.RpcError as error:
-            await asyncio.sleep(attempts.pause_s(error))
+            await asyncio.sleep(attempts.note_failure(error))
 
 
-def _responses(start: Callable[[], _CallAttempts]) -> Iterator[Any]:
-    attempts = start()
+def responses(call: KeyedCall) -> Iterator[Any]:
+    attempts = _CallAttempts(call)
     while True:
-        call = attempts.next()()
+        attempts.plan_next()
+        stream = attempts.send()
         try:
-            for response in call:
+            for each in stream:
                 attempts.has_response = True
-                yield response
+                yield each
             return
         except grpc.RpcError as error:
-            time.sleep(attempts.pause_s(error))
+            time.sleep(attempts.note_failure(error))
         finally:
-            _end(call)
+            _cancel(stream)
 
 
-async def _responses_async(start: Callable[[], _CallAttempts]) -> AsyncIterator[Any]:
-    attempts = start()
+async def responses_async(call: KeyedCall) -> AsyncIterator[Any]:
+    attempts = _CallAttempts(call)
     while True:
-        call = attempts.next()()
+        attempts.plan_next()
+        stream = attempts.send()
         try:
-            async for response in call:
+            async for each in stream:
                 attempts.has_response = True
-                yield response
+                yield each
             return
         except grpc.RpcError as error:
-            await asyncio.sleep(attempts.pause_s(error))
+            await asyncio.sleep(attempts.note_failure(error))
         finally:
-            _end(call)
+            _cancel(stream)
 
 
-def _end(call: Any) -> None:
+def _cancel(stream: Any) -> None:
     """Ends a stream. An interceptor may have replaced grpcio's call with a generator, which ends when it is freed."""
-    if hasattr(call, "cancel"):
-        call.cancel()
+    if hasattr(stream, "cancel"):
+        stream.cancel()

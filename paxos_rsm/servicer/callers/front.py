@@ -7,7 +7,6 @@ members believe the caller that it names.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
-from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, NoReturn, TypeAlias
 
@@ -20,8 +19,8 @@ from paxos_rsm.servicer.messages import calls
 from paxos_rsm.servicer.messages.schema import UserMethod, schema_of
 from paxos_rsm.wire.codes import StatusCode, StatusError
 
-Begin: TypeAlias = Callable[[Any, Any], Any]
-"""Returns the ForwardedCall for a request and grpcio's context."""
+CallerFunction: TypeAlias = Callable[[Any], str | None]
+"""Returns the caller's name, given grpcio's context."""
 
 
 def add_service_to_server(
@@ -51,34 +50,105 @@ def add_service_to_server(
         raise TypeError("grpc.server needs a Client, and grpc.aio.server an AsyncClient or a Server")
     if caller is not None and (iscoroutinefunction(caller) or not callable(caller)):
         raise TypeError("caller must be a plain function. Await anything slow in an interceptor")
-    from paxos_rsm.api.embedded import TIMEOUT_S  # loads the replica, which a ServiceChannel does not need
-
-    call_type = ForwardedCall if is_async(client) else _BlockingCall
-    unary, stream = (_unary_async, _stream_async) if is_async(client) else (_unary, _stream)
-    keys, request_s = calls.logged_keys(service.metadata_keys), getattr(client, "timeout_s", TIMEOUT_S)
-
-    def begin(method: UserMethod, request: Any, context: Any) -> ForwardedCall:
-        if not isinstance(name := caller and caller(context), str | None):
-            raise TypeError(f"caller must return str or None, not {type(name).__name__}")
-        metadata = calls.logged_metadata(context.invocation_metadata(), keys, name)
-        encoded = calls.encode_call(method.path, request.SerializeToString(), metadata)
-        return call_type(client, method, encoded, context.time_remaining(), request_s)
-
-    for method in schema_of(service).public.values():
-        if method.path in schema_of(service).unreplicated:
+    schema = schema_of(service)
+    for method in schema.public.values():
+        if method.path in schema.unreplicated:
             calls.log.warning("a front does not serve %s, because it has @not_replicated", method.path[1:])
             continue
-        codecs = method.request_type.FromString, method.response_type.SerializeToString
-        handler: Any = grpc.unary_unary_rpc_method_handler(partial(unary, partial(begin, method)), *codecs)
-        if method.is_stream:
-            handler = grpc.unary_stream_rpc_method_handler(partial(stream, partial(begin, method)), *codecs)
-        _, name, _ = method.path.split("/")
-        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, {method.name: handler})])
-        server.add_registered_method_handlers(name, {method.name: handler})  # or metrics call it "other"
+        handlers = {method.name: _FrontMethod(service, method, client, caller).handler()}
+        service_name = method.path.split("/")[1]
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service_name, handlers)])
+        server.add_registered_method_handlers(service_name, handlers)  # or metrics call it "other"
+
+
+class _FrontMethod:
+    """Forwards the calls of one method. It has a handler for each kind of grpcio server and each kind of method."""
+
+    def __init__(self, service: Any, method: UserMethod, client: Any, caller: CallerFunction | None) -> None:
+        from paxos_rsm.api.embedded import (
+            TIMEOUT_S,
+        )  # loads the replica, which a ServiceChannel does not need
+
+        self._method = method
+        self._client = client
+        self._caller = caller
+        self._logged_keys = calls.logged_keys(service.metadata_keys)
+        self._request_s = getattr(client, "timeout_s", TIMEOUT_S)  # an embedded Server has none
+
+    def handler(self) -> Any:
+        """Returns the handler that suits this method and the client."""
+        parse = self._method.request_type.FromString
+        serialize = self._method.response_type.SerializeToString
+        if self._method.is_stream:
+            stream = self._stream_async if is_async(self._client) else self._stream
+            return grpc.unary_stream_rpc_method_handler(stream, parse, serialize)
+        unary = self._unary_async if is_async(self._client) else self._unary
+        return grpc.unary_unary_rpc_method_handler(unary, parse, serialize)
+
+    def _encode(self, request: Any, context: Any) -> bytes:
+        """Returns the command or query for a call, with the caller's name and the metadata that may be logged."""
+        name = None if self._caller is None else self._caller(context)
+        if not isinstance(name, str | None):
+            raise TypeError(f"caller must return str or None, not {type(name).__name__}")
+        metadata = calls.logged_metadata(context.invocation_metadata(), self._logged_keys, name)
+        return calls.encode_call(self._method.path, request.SerializeToString(), metadata)
+
+    # ---- on a grpc.server ----------------------------------------------------------------------------------
+
+    def _unary(self, request: Any, context: Any) -> Any:
+        [response] = self._stream(request, context)
+        return response
+
+    def _stream(self, request: Any, context: Any) -> Iterator[Any]:
+        """Is no generator itself, because ``caller`` must run while the interceptors' variables are set."""
+        encoded = self._encode(request, context)
+        call = _BlockingCall(self._client, self._method, encoded, context.time_remaining(), self._request_s)
+        if not context.add_callback(call.cancel):  # the call has ended already
+            call.cancel()
+        return self._responses(call, context)
+
+    def _responses(self, call: ForwardedCall, context: Any) -> Iterator[Any]:
+        try:
+            yield from call
+        except grpc.RpcError as error:
+            context.set_trailing_metadata(tuple(error.trailing_metadata()))
+            context.abort(_code_for_caller(error, context), error.details())
+
+    # ---- on a grpc.aio.server ------------------------------------------------------------------------------
+
+    async def _unary_async(self, request: Any, context: Any) -> Any:
+        [response] = [each async for each in self._stream_async(request, context)]
+        return response
+
+    async def _stream_async(self, request: Any, context: Any) -> AsyncIterator[Any]:
+        try:
+            encoded = self._encode(request, _AbortingAtOnce(context))
+            timeout_s = context.time_remaining()
+            async for response in ForwardedCall(
+                self._client, self._method, encoded, timeout_s, self._request_s
+            ):
+                yield response
+        except grpc.aio.AioRpcError as error:
+            trailers = tuple(error.trailing_metadata())
+            await context.abort(_code_for_caller(error, context), error.details(), trailers)
+
+
+def _code_for_caller(error: Any, context: Any) -> Any:
+    """Returns the code of a forwarded call's error, or UNAVAILABLE if the caller should try another front."""
+    cause = error.__cause__
+    if isinstance(cause, InvalidArgument) and not isinstance(cause, RequestTooLarge):
+        # Members refuse the front itself, for example its certificate. The caller's request is not at fault.
+        return grpc.StatusCode.UNAVAILABLE
+    if calls.may_retry(cause, has_key=calls.has_key(context.invocation_metadata())):
+        return grpc.StatusCode.UNAVAILABLE
+    return error.code()
 
 
 class _BlockingCall(ForwardedCall):
-    """A call through a Client that another thread can cancel. Otherwise an abandoned watch would keep its thread."""
+    """A call through a Client that another thread can cancel. Otherwise an abandoned watch would keep its thread.
+
+    It sends each request as a task on the Client's event loop, because only a task can be cancelled.
+    """
 
     def __init__(self, client: Any, *arguments: Any) -> None:
         super().__init__(client._async, *arguments)  # noqa: SLF001
@@ -116,43 +186,3 @@ class _AbortingAtOnce:
 
     def abort_with_status(self, status: Any) -> NoReturn:
         self.abort(status.code, status.details, status.trailing_metadata or ())
-
-
-def _stream(begin: Begin, request: Any, context: Any) -> Iterator[Any]:
-    def responses() -> Iterator[Any]:
-        try:
-            yield from call
-        except grpc.RpcError as error:
-            context.set_trailing_metadata(tuple(error.trailing_metadata()))
-            context.abort(_code_of(error, context), error.details())
-
-    call = begin(request, context)  # now, while the interceptors' variables are set
-    if not context.add_callback(call.cancel):  # the call has ended already
-        call.cancel()
-    return responses()
-
-
-async def _stream_async(begin: Begin, request: Any, context: Any) -> AsyncIterator[Any]:
-    try:
-        async for response in begin(request, _AbortingAtOnce(context)):
-            yield response
-    except grpc.aio.AioRpcError as error:
-        await context.abort(_code_of(error, context), error.details(), tuple(error.trailing_metadata()))
-
-
-def _unary(begin: Begin, request: Any, context: Any) -> Any:
-    [response] = _stream(begin, request, context)
-    return response
-
-
-async def _unary_async(begin: Begin, request: Any, context: Any) -> Any:
-    [response] = [each async for each in _stream_async(begin, request, context)]
-    return response
-
-
-def _code_of(error: Any, context: Any) -> Any:
-    cause = error.__cause__
-    # Members refuse the front itself, for example its certificate. The caller's request is not at fault.
-    is_refused = isinstance(cause, InvalidArgument) and not isinstance(cause, RequestTooLarge)
-    may_retry = calls.may_retry(cause, has_key=calls.has_key(context.invocation_metadata()))
-    return grpc.StatusCode.UNAVAILABLE if is_refused or may_retry else error.code()

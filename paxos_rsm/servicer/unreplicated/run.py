@@ -1,8 +1,4 @@
-"""Runs a method with :func:`not_replicated` in the current thread, and decides the status of its call.
-
-Such a method is ordinary code, which calls the service's commands and queries. The log, the terms and the snapshots
-know nothing of it. Members (``method_threads.py``) and the tester share this module.
-"""
+"""Runs one call of a method with :func:`not_replicated` in the current thread."""
 
 import logging
 from collections.abc import Generator, Iterable
@@ -10,20 +6,19 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from paxos_rsm.errors import ClientError, UnknownOutcome
 from paxos_rsm.servicer.callers.channel import ServiceError, rpc_error
-from paxos_rsm.servicer.callers.failover import NOT_EXECUTED
 from paxos_rsm.servicer.machine.context import ContextMisused, MethodEnded
 from paxos_rsm.servicer.machine.dispatch import RAISED
-from paxos_rsm.servicer.messages import calls
+from paxos_rsm.servicer.messages.calls import key_in
 from paxos_rsm.servicer.messages.schema import UserMethod, wrong_message
-from paxos_rsm.servicer.unreplicated.context import CallContext, CallLink, WithoutState
+from paxos_rsm.servicer.unreplicated.commands import CallCommands
+from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState, visible_metadata
+from paxos_rsm.servicer.unreplicated.failure import error_for_caller, kind_of_failure
+from paxos_rsm.servicer.unreplicated.link import CallLink
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.wire.codes import StatusCode
 
 log = logging.getLogger("paxos_rsm.servicer.unreplicated")  # operators filter by this name
-
-PARTLY = "some commands of this call may have been executed, and then a step failed: "
 
 
 def run_unreplicated(
@@ -35,34 +30,43 @@ def run_unreplicated(
     caller: str | None,
 ) -> Generator[bytes, None, None]:
     """Yields the serialized responses of a call, and raises its failure as a StatusError."""
-    context, is_outage = CallContext(service, method.path, link, metadata, caller), False
-
-    def run() -> Generator[Any, None, None]:
-        parse = partial(_parsed, method)
-        argument = map(parse, iter(link.read, None)) if method.takes_stream else parse(request)
-        result = getattr(WithoutState(service), method.name)(argument, context)
-        yield from result if method.is_stream else [] if context.status else [result]
-
+    visible = visible_metadata(metadata, caller)
+    commands = CallCommands(link, method.path, key_in(visible))
+    context = CallContext(service, link, commands, visible)
+    kind = None
     try:
-        with closing(run()) as responses:
+        with closing(_responses(service, method, link, request, context)) as responses:
             for response in responses:
-                if not isinstance(response, method.response_type):
-                    raise wrong_message(f"{method.name} must give {method.response_type.__name__}", response)
-                yield response.SerializeToString()
+                yield _serialized(method, response)
     except MethodEnded:
-        pass
+        pass  # `abort` has set the status
     except ServiceError as error:
-        context.status, context.message = StatusCode[error.code().name], error.details() or ""
-        is_outage = isinstance(
-            error.__cause__, ClientError if context.status in calls.RETRIED else UnknownOutcome
-        )
-        context.set_trailing_metadata(error.trailing_metadata())
+        _record_stub_error(context, error)
+        kind = kind_of_failure(context.status, context.message, error.__cause__)
     except (Exception, SystemExit) as error:
         log.exception("%s raised an exception", method.path)
-        context.status = context.status or StatusCode.UNKNOWN
-        context.message = str(error) if isinstance(error, ContextMisused) else context.message or RAISED
-    if context.status:
-        _raise_status(context, link, is_outage=is_outage)
+        _record_exception(context, error)
+    if not context.status:
+        return
+    if kind is None:
+        kind = kind_of_failure(context.status, context.message, cause=None)
+    raise error_for_caller(kind, context, commands)
+
+
+def _responses(
+    service: type, method: UserMethod, link: CallLink, request: bytes, context: CallContext
+) -> Generator[Any, None, None]:
+    """Calls the user's method, and yields its responses."""
+    if method.takes_stream:
+        argument = map(partial(_parsed, method), iter(link.read, None))
+    else:
+        argument = _parsed(method, request)
+    function = getattr(WithoutState(service), method.name)
+    result = function(argument, context)
+    if method.is_stream:
+        yield from result
+    elif not context.status:  # after `set_code`, the method may return anything
+        yield result
 
 
 def _parsed(method: UserMethod, request: bytes) -> Any:
@@ -72,18 +76,24 @@ def _parsed(method: UserMethod, request: bytes) -> Any:
         raise rpc_error(StatusCode.INVALID_ARGUMENT, f"the request of {method.name} does not parse") from None
 
 
-def _raise_status(context: CallContext, link: CallLink, *, is_outage: bool) -> None:
-    """Raises the failure in ``context``. It never denies what the method has done, even if that passes on a refusal."""
-    code, details = context.status, context.message.removeprefix(NOT_EXECUTED)
-    is_refusal = context.message.startswith(NOT_EXECUTED) or code is StatusCode.UNIMPLEMENTED
-    is_outage |= is_refusal and code is StatusCode.UNAVAILABLE
-    if link.writes and (is_outage or is_refusal):
-        code = StatusCode.UNAVAILABLE if is_outage and link.may_retry else StatusCode.UNKNOWN
-        details = PARTLY + details
-    elif is_outage:
-        code = StatusCode.UNAVAILABLE
-    # As for a keyed command, a trailer keeps clients from retrying the method's own failure, and so its I/O.
-    # A FailoverChannel would trust it after an attempt that may have run, so a code that denies any effect gets none.
-    is_final = not is_outage and code is not StatusCode.RESOURCE_EXHAUSTED
-    keyed = calls.encode_call("", b"", context.invocation_metadata()) if is_final else b""
-    calls.response_of(calls.failure(code, details, context.trailers), keyed)
+def _serialized(method: UserMethod, response: Any) -> bytes:
+    if not isinstance(response, method.response_type):
+        raise wrong_message(f"{method.name} must give {method.response_type.__name__}", response)
+    return response.SerializeToString()
+
+
+def _record_stub_error(context: CallContext, error: ServiceError) -> None:
+    """Makes the failure of a command or a query the failure of the call."""
+    context.status = StatusCode[error.code().name]
+    context.message = error.details() or ""
+    context.set_trailing_metadata(error.trailing_metadata())
+
+
+def _record_exception(context: CallContext, error: BaseException) -> None:
+    """Fails the call without revealing the exception's text. A code or details that the method has set remain."""
+    if not context.status:
+        context.status = StatusCode.UNKNOWN
+    if isinstance(error, ContextMisused):
+        context.message = str(error)
+    elif not context.message:
+        context.message = RAISED

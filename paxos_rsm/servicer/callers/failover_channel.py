@@ -1,0 +1,134 @@
+"""A channel for callers without a session, which reaches a service at several service ports or fronts.
+
+This module has what generated stubs see. ``failover.py`` decides where and for how long each call is tried.
+"""
+
+import copy
+import math
+import os
+import random
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import cycle
+from typing import Any
+
+import grpc
+
+from paxos_rsm.servicer.callers import failover
+from paxos_rsm.servicer.callers.failover import KeyedCall, MemberOrder, StubMethod
+from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
+
+__tracebackhide__ = True  # pytest: show the line that has called the stub
+
+
+class FailoverChannel:
+    """A channel for generated stubs that tries one member after the other, with one idempotency key for each call.
+
+    ::
+
+        bank = BankStub(FailoverChannel([grpc.secure_channel(each, credentials) for each in members]))
+        bank.Transfer(request, timeout=30)
+
+    A call is repeated after UNAVAILABLE, DEADLINE_EXCEEDED and CANCELLED, until its ``timeout``. No attempt begins
+    after 45 s. If it then raises one of these, its command may have run once. A stream is a generator, and fails over
+    only until its first response. A method with :func:`not_replicated` is never repeated for being slow.
+
+    :param channels: a grpcio channel to each service port or front. You close them yourself. With those of
+        ``grpc.aio``, await the calls.
+    """
+
+    def __init__(self, channels: Iterable[Any]) -> None:
+        self._channels = list(channels) if hasattr(channels, "__iter__") else []
+        self._is_async = _are_async(self._channels)
+        random.SystemRandom().shuffle(self._channels)  # spreads the callers
+        self._members = MemberOrder(len(self._channels))
+        self._turns = cycle(range(len(self._channels)))
+        """The members for the calls that take a stream."""
+
+    def unary_unary(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
+        """Returns the function that calls a method. The constructor of a stub uses this."""
+        functions = [each.unary_unary(*arguments, **options) for each in self._channels]
+        method = StubMethod(functions, self._members, is_stream=False)
+        finish = failover.response_async if self._is_async else failover.response
+        return partial(_call, method, finish)
+
+    def unary_stream(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
+        """Like :meth:`unary_unary`, for a method that streams its responses."""
+        functions = [each.unary_stream(*arguments, **options) for each in self._channels]
+        method = StubMethod(functions, self._members, is_stream=True)
+        finish = failover.responses_async if self._is_async else failover.responses
+        return partial(_call, method, finish)
+
+    def stream_unary(self, *arguments: Any, **options: Any) -> Any:
+        """Returns a function without failover, and without a key. Each of its calls goes to the next member."""
+        functions = [each.stream_unary(*arguments, **options) for each in self._channels]
+        return _RoundRobinMethod(functions, self._turns)
+
+    def stream_stream(self, *arguments: Any, **options: Any) -> Any:
+        """Like :meth:`stream_unary`."""
+        functions = [each.stream_stream(*arguments, **options) for each in self._channels]
+        return _RoundRobinMethod(functions, self._turns)
+
+
+def _are_async(channels: list[Any]) -> bool:
+    """Whether the channels are those of ``grpc.aio``. Raises TypeError unless they are channels of one kind."""
+    kinds = {isinstance(each, grpc.aio.Channel) for each in channels}
+    if len(kinds) != 1 or not all(hasattr(each, "unary_unary") for each in channels):
+        raise TypeError(
+            "FailoverChannel takes a list of grpcio's channels, either all blocking or all of grpc.aio, such as "
+            "[grpc.insecure_channel(address)]. For a Client, use a ServiceChannel"
+        )
+    return kinds.pop()
+
+
+def _call(
+    method: StubMethod,
+    finish: Callable[[KeyedCall], Any],
+    request: Any,
+    timeout: float | None = None,
+    metadata: Iterable[Any] | None = None,
+    credentials: Any = None,
+    wait_for_ready: bool | None = None,
+    compression: Any = None,
+) -> Any:
+    """Takes the arguments of a stub, and returns what ``finish`` makes of the call. It ignores ``wait_for_ready``."""
+    call = KeyedCall(
+        method=method,
+        metadata=_with_one_key(metadata or ()),
+        request=copy.deepcopy(request),  # a key fits only one request, and the caller may reuse its object
+        timeout_s=math.inf if timeout is None else timeout,
+        options={"credentials": credentials, "wait_for_ready": False, "compression": compression},
+    )
+    return finish(call)
+
+
+def _with_one_key(metadata: Iterable[Any]) -> tuple[Any, ...]:
+    """Returns the metadata with the caller's first key, or a new one. Interceptors may keep only one value per name."""
+    keys = []
+    others = []
+    for given_name, value in metadata:
+        name = os.fsdecode(given_name)  # it may be bytes
+        if name != IDEMPOTENCY_KEY:
+            others.append((name, value))
+        elif value and value.strip():  # HTTP/2 drops the spaces around a value
+            keys.append(value)
+    key = keys[0] if keys else uuid.uuid4().hex
+    return (IDEMPOTENCY_KEY, key), *others
+
+
+class _RoundRobinMethod:
+    """A method that takes a stream, which cannot be sent again. The caller's own retry reaches another member."""
+
+    def __init__(self, functions: list[Any], turns: Iterator[int]) -> None:
+        self._functions = functions
+        self._turns = turns
+
+    def __call__(self, *arguments: Any, **options: Any) -> Any:
+        return self._next_function()(*arguments, **options)
+
+    def __getattr__(self, name: str) -> Any:  # `future` and `with_call`
+        return getattr(self._next_function(), name)
+
+    def _next_function(self) -> Any:
+        return self._functions[next(self._turns)]

@@ -1,0 +1,76 @@
+"""Connects a method with :func:`not_replicated` to its caller and to the state, at a member or in a tester."""
+
+from abc import ABC, abstractmethod
+from typing import NoReturn
+
+from paxos_rsm.servicer.callers.channel import rpc_error
+from paxos_rsm.wire.codes import StatusCode
+
+
+class CallLink(ABC):
+    """The transport of one call. It also records what the method has learned about the end of that call.
+
+    A call can be over while its method still runs. A method that has *learned* of the end may clean up, and so undo
+    a command that a retry relies on. ``commands.py`` asks :meth:`may_be_cleaning_up` to prevent that.
+
+    The event loop and the method's threads share a link without a lock. That is safe because each flag changes only
+    from False to True.
+    """
+
+    def __init__(self) -> None:
+        self.has_seen_end = False
+        """Whether the method has learned that the call is over."""
+        self.has_responded = False
+        """Whether a response has left for the caller."""
+        self._has_seen_deadline = False
+
+    # ---- the transport -------------------------------------------------------------------------------------
+
+    @abstractmethod
+    def time_remaining(self) -> float | None:
+        """Returns the seconds until the caller's deadline, 0 after it, or None if there is none."""
+
+    @abstractmethod
+    def read(self) -> bytes | None:
+        """Returns the next request of a stream, or None after the last. Raises grpc.RpcError if the call is over."""
+
+    @abstractmethod
+    def submit(self, command: bytes, timeout_s: float | None) -> bytes:
+        """Executes a command and returns its result, like ``Client.submit``."""
+
+    @abstractmethod
+    def query(self, request: bytes, wait_s: float = 0, timeout_s: float | None = None) -> bytes:
+        """Executes a query and returns its result, like ``Client.query``."""
+
+    def is_over(self) -> bool:
+        """Whether the caller has stopped waiting. The method may not have learned that yet."""
+        return self.time_remaining() == 0
+
+    def note_response(self) -> None:
+        self.has_responded = True
+
+    # ---- what the method has learned -----------------------------------------------------------------------
+
+    def note_end_seen(self) -> None:
+        self.has_seen_end = True
+
+    def note_deadline_seen(self) -> None:
+        self._has_seen_deadline = True
+
+    def may_be_cleaning_up(self) -> bool:
+        """Whether the method has learned of the end, or has asked for a deadline that has now passed.
+
+        A method that asks for the deadline probably passes it to its own I/O, and so learns of the end from there.
+        """
+        if self.has_seen_end:
+            return True
+        return self._has_seen_deadline and self.time_remaining() == 0
+
+    def raise_if_over(self) -> None:
+        if self.is_over():
+            self.raise_end()
+
+    def raise_end(self) -> NoReturn:
+        """Tells the method that the call is over, by raising grpc.RpcError."""
+        self.note_end_seen()
+        raise rpc_error(StatusCode.CANCELLED, "the call has ended")
