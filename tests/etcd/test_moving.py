@@ -158,3 +158,19 @@ def test_our_command_saves_a_backup_of_etcd(tmp_path: Path) -> None:
         printed = said("snapshot", "save", str(file), "--endpoints", etcd.endpoints[0], PATIENT)
     assert printed == f"Snapshot saved at {file}\n"
     assert checked(file)["revision"] == 2
+
+
+def test_keep_removes_only_earlier_backups_of_the_same_etcd(tmp_path: Path) -> None:
+    def back_up(etcd: RealEtcd) -> str:
+        etcdctl_at(*etcd.endpoints)("put", "key", "value")
+        return said("backup", "--to", str(tmp_path), "--keep", "1", "--endpoints", etcd.endpoints[0])
+
+    with RealEtcd() as one, RealEtcd() as other:
+        assert "Warning" not in back_up(one)
+        (first,) = tmp_path.glob("*.db")
+        of_one = first.rename(tmp_path / "paxos-20240101T000000Z-r2.db")
+        assert "another cluster" in back_up(other)
+        back_up(other)
+    (latest,) = set(tmp_path.glob("*.db")) - {of_one}
+    assert latest.name.endswith("-r3.db")
+    assert of_one.exists()

@@ -113,9 +113,11 @@ def test_removed_and_wiped_servers_stop_and_say_what_to_do(new_cluster):
         # A removed server stops, also after a restart.
         kv.member_remove(removed.name)
         assert "was removed from the cluster" in check_one_sentence(ended_server(removed))
+        assert removed.wait(TIMEOUT_S) == 1  # a replaced member rejoins by this restart
         before = removed.log()
         removed.start()
         assert "was removed from the cluster" in check_one_sentence(ended_server(removed, before))
+        assert removed.wait(TIMEOUT_S) == 128  # the unit leaves it stopped
 
         # A server that has lost its data is refused.
         wiped.kill()

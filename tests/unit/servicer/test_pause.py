@@ -8,11 +8,13 @@ import pytest
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.server.monitoring.reported_pause import describe_pause
+from paxos_rsm.util.addresses import host_and_port
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import Stage, joining, simulated, staged, staged_cluster, until
 from tests.support.forms import short_or_long
 from tests.support.tallies import Tally
 from tests.support.till import ADD, GET, Entry, Till
+from tests.unit.server.http_stage import LAST
 
 pytestmark = [simulated, pytest.mark.slow]
 
@@ -162,3 +164,20 @@ async def test_a_new_member_reruns_no_command_from_before_a_restart(cls, command
             await first.server.query(b"")
             assert second.machine.digest() == first.machine.digest()
         await first._stop()
+
+
+async def test_the_pause_has_a_gauge_and_a_critical_problem():
+    async def gauge(stage):
+        reader, writer = await asyncio.open_connection(*host_and_port(stage.endpoint))
+        writer.write(LAST % b"/metrics")
+        return (await reader.read()).partition(b"\npaxos_rsm_upgrade_paused ")[2].split()[0]
+
+    async with stopped_cluster() as start:
+        started = [await start(index, Doubling()) for index in range(2)]
+        assert [await gauge(each) for each in started] == [b"1.0"] * 2
+        problems = (await started[0].call("Admin/Overview")).problems
+        assert [each.critical for each in problems if each.alert == "PaxosUpgradePaused"] == [True]
+
+        started.append(await start(2, Doubling()))
+        await until(lambda: all(each.machine.cluster_version == 2 for each in started))
+        assert [await gauge(each) for each in started] == [b"0.0"] * 3

@@ -12,6 +12,7 @@ import time
 from calendar import timegm
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 from unittest.mock import Mock
 
 import pytest
@@ -20,6 +21,8 @@ from paxos_rsm._proto.maintenance_pb2 import SnapshotResponse
 from paxos_rsm.cli.admin import backup as module
 from paxos_rsm.core.datadir.backup_format import HEAD_BYTES, decode_backup_head, encode_head
 from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.wire.codes import StatusCode
+from tests.support.databases import database_of, random_store
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown
 
 OLD = ["paxos-20240101T000000Z-r1.db", "paxos-20250101T000000Z-r9.db", "paxos-20250101T000001Z-r10.db"]
@@ -159,3 +162,83 @@ def test_the_next_backup_is_due_after_the_newest_one(tmp_path, monkeypatch):
     for age_s, pause_s in ((0, 3600), (3000, 600), (3600, 0), (9999, 0), (-9999, 3600)):
         monkeypatch.setattr(module.time, "time", lambda age_s=age_s: newest + age_s)
         assert module._pause_s(tmp_path, 3600) == pause_s
+
+
+def known_backups(stage):
+    """Returns the time of the server's last backup, and the milliseconds until the next one, or None."""
+    (report,) = asyncio.run(stage.call("Admin/Overview local: true")).servers
+    if not report.backup_due_at_ms:
+        return report.backup_at_ms, None
+    return report.backup_at_ms, report.backup_due_at_ms - report.backup_at_ms
+
+
+def test_a_backup_counts_at_all_endpoints_but_only_once_it_is_kept(start, tmp_path, monkeypatch):
+    stages = start(3)
+    line = ("backup", "--to", str(tmp_path), "--endpoints", ",".join(each.endpoint for each in stages))
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "restore_to", Mock(side_effect=OSError(28, "No space left on device")))
+        refused(*line, code=1)
+    assert [known_backups(each) for each in stages] == [(0, None)] * 3
+
+    assert run(*line).stderr == ""
+    for at_ms, due_in_ms in map(known_backups, stages):
+        assert at_ms > 0
+        assert due_in_ms is None
+
+
+def test_a_regular_backup_announces_the_next_one_and_a_manual_one_leaves_it_due(
+    server, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(module.time, "sleep", Mock(side_effect=[None, KeyboardInterrupt]))
+    run("backup", "--to", str(tmp_path), "--every", "1h")
+    first_at_ms, due_in_ms = known_backups(server)
+    assert due_in_ms == pytest.approx(3_600_000, abs=1)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time", lambda: first_at_ms / 1000 + 60)
+        shown("snapshot", "save", str(tmp_path / "manual.db"))
+    assert known_backups(server) == pytest.approx((first_at_ms + 60_000, 3_540_000), abs=2)
+
+
+def test_a_download_that_promises_no_report_counts(server):
+    assert known_backups(server) == (0, None)
+
+    async def download():
+        call = await server.channel.stream("/etcdserverpb.Maintenance/Snapshot")
+        call.write_nowait(b"", end=True)
+        while await call.read() is not None:
+            pass
+
+    asyncio.run(download())
+    assert known_backups(server)[0] > 0
+
+
+def test_the_largest_interval_does_not_break_the_overview(server):
+    asyncio.run(server.call(f"Admin/ReportBackup every_s: {2**64 - 1}"))
+    assert known_backups(server)[1] > 0
+
+
+@pytest.mark.parametrize(
+    ("codes", "warns"),
+    [
+        ((StatusCode.UNAVAILABLE, StatusCode.PERMISSION_DENIED), True),
+        ((StatusCode.UNAVAILABLE, StatusCode.UNIMPLEMENTED), False),  # an etcd, or an earlier release
+        ((StatusCode.UNAVAILABLE,), False),
+    ],
+)
+def test_a_backup_succeeds_but_warns_if_no_server_accepts_its_report(start, tmp_path, codes, warns):
+    stages = start(2)
+    for stage, code in zip(stages, codes, strict=False):
+        stage.tap.says("ReportBackup", (code, "refused"))
+    endpoints = ",".join(each.endpoint for each in stages)
+    for line in (("backup", "--to", str(tmp_path)), ("snapshot", "save", str(tmp_path / "one.db"))):
+        result = run(*line, "--endpoints", endpoints)
+        assert (result.exit_code, "Warning" in result.stderr) == (0, warns)
+
+
+def test_a_backup_of_etcd_is_not_removed_as_damaged(server, tmp_path):
+    data = database_of(random_store(Random(4)))
+    (tmp_path / OLD[0]).write_bytes(data + hashlib.sha256(data).digest())
+    result = run("backup", "--to", str(tmp_path), "--keep", "1")
+    assert (result.exit_code, (tmp_path / OLD[0]).exists()) == (0, True)
+    assert "another cluster" in result.stderr
