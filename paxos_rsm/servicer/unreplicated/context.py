@@ -8,7 +8,7 @@ import grpc
 
 from paxos_rsm.servicer.callers.channel import ServiceChannel, declare_commands
 from paxos_rsm.servicer.machine.context import ContextMisused, ServiceContext
-from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, Metadatum
+from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, Metadatum, key_in
 from paxos_rsm.servicer.messages.schema import schema_of
 from paxos_rsm.servicer.unreplicated.commands import CallCommands
 from paxos_rsm.servicer.unreplicated.link import CallLink
@@ -17,14 +17,6 @@ NO_STATE = (
     "a method with @not_replicated cannot use self.{}. For the state, call a command or a query on "
     "context.channel. Keep clients and constants in a module"
 )
-
-
-def visible_metadata(sent: Iterable[Any], caller: str | None) -> tuple[Metadatum, ...]:
-    """Returns the metadata that the method sees. The caller's name comes only from ``caller``, never from ``sent``."""
-    metadata = [Metadatum(key, value) for key, value in sent if key != CALLER]
-    if caller:
-        metadata.insert(0, Metadatum(CALLER, caller))
-    return tuple(metadata)
 
 
 class CallContext(ServiceContext):
@@ -36,12 +28,13 @@ class CallContext(ServiceContext):
     _OFFERS = "See paxos_rsm.grpcio.CallContext"
 
     def __init__(
-        self, service: type, link: CallLink, commands: CallCommands, metadata: tuple[Metadatum, ...]
+        self, service: type, path: str, link: CallLink, metadata: Iterable[Any], caller: str | None
     ) -> None:
         super().__init__(())
         self._link = link
-        self._sent = metadata
-        self.channel = cast("grpc.Channel", _CallChannel(service, commands, metadata))
+        self._sent = _visible_metadata(metadata, caller)
+        self._commands = CallCommands(link, path, key_in(self._sent))
+        self.channel = cast("grpc.Channel", _CallChannel(service, self._commands, self._sent))
         """A channel for blocking stubs of this service, which also reaches its :func:`private` methods."""
 
     def invocation_metadata(self) -> tuple[Metadatum, ...]:
@@ -65,6 +58,19 @@ class CallContext(ServiceContext):
     def retry_on_change(self) -> NoReturn:
         """Raises an error, because only a query can wait for a change."""
         raise ContextMisused("only a query can wait for a change. Call one through context.channel")
+
+
+def commands_of(context: CallContext) -> CallCommands:
+    """Returns the commands of a call. It is a function, because the public names of a context belong to its users."""
+    return context._commands  # noqa: SLF001
+
+
+def _visible_metadata(sent: Iterable[Any], caller: str | None) -> tuple[Metadatum, ...]:
+    """Returns the metadata that the method sees. The caller's name comes only from ``caller``, never from ``sent``."""
+    metadata = [Metadatum(key, value) for key, value in sent if key != CALLER]
+    if caller:
+        metadata.insert(0, Metadatum(CALLER, caller))
+    return tuple(metadata)
 
 
 class _CallChannel(ServiceChannel):

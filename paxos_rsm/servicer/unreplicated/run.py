@@ -9,10 +9,8 @@ from typing import Any
 from paxos_rsm.servicer.callers.channel import ServiceError, rpc_error
 from paxos_rsm.servicer.machine.context import ContextMisused, MethodEnded
 from paxos_rsm.servicer.machine.dispatch import RAISED
-from paxos_rsm.servicer.messages.calls import key_in
 from paxos_rsm.servicer.messages.schema import UserMethod, wrong_message
-from paxos_rsm.servicer.unreplicated.commands import CallCommands
-from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState, visible_metadata
+from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState, commands_of
 from paxos_rsm.servicer.unreplicated.failure import error_for_caller, kind_of_failure
 from paxos_rsm.servicer.unreplicated.link import CallLink
 from paxos_rsm.util.protobuf import DECODE_ERRORS
@@ -30,9 +28,7 @@ def run_unreplicated(
     caller: str | None,
 ) -> Generator[bytes, None, None]:
     """Yields the serialized responses of a call, and raises its failure as a StatusError."""
-    visible = visible_metadata(metadata, caller)
-    commands = CallCommands(link, method.path, key_in(visible))
-    context = CallContext(service, link, commands, visible)
+    context = CallContext(service, method.path, link, metadata, caller)
     kind = None
     try:
         with closing(_responses(service, method, link, request, context)) as responses:
@@ -50,7 +46,7 @@ def run_unreplicated(
         return
     if kind is None:
         kind = kind_of_failure(context.status, context.message, cause=None)
-    raise error_for_caller(kind, context, commands)
+    raise error_for_caller(kind, context, commands_of(context))
 
 
 def _responses(

@@ -77,7 +77,6 @@ NOT_FROM_OUTSIDE = {
     "etcd.gateway.gateway_lines:_value_of": "reads the same responses",
     "server.bootstrap.code_file:read_record": "reads its own file, which has a checksum",
     "servicer.callers.channel:ForwardedCall._receive": "parses responses that the server has encoded, as a stub does",
-    "servicer.callers.channel:ForwardedCall._receive_page": "parses the same responses",
     "servicer.messages.compatibility:_requires_utf8": "parses a constant",
     "servicer.unreplicated.run:_parsed": "only calls protobuf, and refuses the call after any decoding error",
     "servicer.messages.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
