@@ -24,9 +24,8 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
-from typing import NoReturn
+from typing import BinaryIO, NoReturn
 
 from paxos_rsm.machines.slices import SLICE_BYTES, Slices, SnapshotAbandoned
 from paxos_rsm.servicer.machine.local_state import Dumper
@@ -35,16 +34,20 @@ from paxos_rsm.util.os.resources import descriptors
 
 log = logging.getLogger("paxos_rsm.servicer.child_dump")  # operators filter by this name
 
-LIMIT_S, IDLE_S = 600, 30
-"""Seconds after which a child counts as hung: in total, and without using CPU time, as when it waits for a lock."""
+LIMIT_S = 600
+"""Seconds after which a child counts as hung."""
+IDLE_S = 30
+"""Seconds without using CPU time after which a child counts as hung, as when it waits for a lock."""
 WAIT_MS = 20
 """Maximum milliseconds for which one wait occupies its thread."""
 MFD_CLOEXEC = 1
+"""Flag of memfd_create(2) that closes the file in programs that this process starts."""
 PR_SET_PDEATHSIG = 1
 """Operation of prctl(2) that sends a signal when the parent's thread has ended."""
 DUMPED = 93
 """The exit code after a complete dump. A library may exit with 0 by itself."""
 REASON_BYTES_MAX = 500
+"""Maximum bytes of the text in which a child says why it has failed."""
 FAILED = (
     "dump_in_child has failed, so `dump` blocks this server until its next start: %s. The child cannot open files, "
     "import modules or wait for other threads, and needs memory for a copy of the state (docs/build/large-states.md)"
@@ -54,130 +57,200 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _prctl = _libc.prctl  # the child must not look up a symbol
 
 
-def _file_in_memory() -> int:
-    """Some builds of Python lack ``os.memfd_create``. Raises OSError, or AttributeError with a very old libc."""
-    if (descriptor := int(_libc.memfd_create(b"dump", MFD_CLOEXEC))) < 0:
-        raise OSError(number := ctypes.get_errno(), os.strerror(number))
-    return descriptor
-
-
 class ChildDumper(Dumper):
-    """Starts the children of one server, until one of them fails."""
+    """Makes each dump of one server in a new child. After the first failure, it starts no more children."""
 
     def __init__(self) -> None:
         self._has_failed = False
 
     def start(self, dump: Callable[[], bytes]) -> Slices | None:
-        """Returns the slices of a dump of the present state. None: the caller must dump the state itself."""
-        if not self._has_failed and signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
-            self._fail("this process ignores SIGCHLD, so it cannot wait for a child")
-        if not self._has_failed:
-            try:
-                child = _DumpingChild(dump, self._fail)
-            except (OSError, AttributeError) as error:
-                self._fail(f"cannot fork: {error}")
-            else:
-                return Slices(child.slices(), child.close, child.wait)
-        return None
+        if self._has_failed:
+            return None
+        if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
+            self.give_up("this process ignores SIGCHLD, so it cannot wait for a child")
+            return None
+        try:
+            child = _DumpingChild(dump, self)
+        except (OSError, AttributeError) as error:
+            self.give_up(f"cannot fork: {error}")
+            return None
+        return Slices(child.slices(), child.close, child.wait)
 
-    def _fail(self, reason: str) -> None:
+    def give_up(self, reason: str) -> None:
         self._has_failed = True
         log.error(FAILED, reason)
 
 
+# ---- in the server ---------------------------------------------------------------------------------------------
+
+
 class _DumpingChild:
-    """The parent's handle of one child. Invariant: a dump is read only after its child has exited with DUMPED."""
+    """The server's handle of one child, which the constructor forks.
 
-    def __init__(self, dump: Callable[[], bytes], on_failed: Callable[[str], None]) -> None:
-        self._on_failed, self._ends_at = on_failed, time.monotonic() + LIMIT_S
-        self._cpu_times: list[str] = []
-        self._ran_at = time.monotonic()
-        with ExitStack() as files, ExitStack() as forking:
+    Invariants: a dump is read only after its child has exited with DUMPED. The child is waited for at most once, and
+    gets no signal afterwards, because another process may have its ID by then.
+    """
+
+    def __init__(self, dump: Callable[[], bytes], dumper: ChildDumper) -> None:
+        self._dumper = dumper
+        with ExitStack() as files:
             # Unlike a pipe, a file in memory lets the child end at once, which frees its copy of the state.
-            self._file = files.enter_context(open(_file_in_memory(), "w+b"))
-            self._reason, reason = os.pipe()  # readable when the child has failed or ended
-            files.callback(os.close, self._reason)
-            forking.callback(os.close, reason)
-            mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-            forking.callback(signal.pthread_sigmask, signal.SIG_SETMASK, mask)
-            forking.enter_context(
-                warnings.catch_warnings(action="ignore", category=DeprecationWarning)
-            )  # of threads
-            parent, self._pid = os.getpid(), os.fork()
-            if not self._pid:
-                self._write(dump, parent, reason)
+            self._dump_file = files.enter_context(open(_file_in_memory(), "w+b"))
+            # The pipe becomes readable when the child has failed or ended.
+            self._reason_reader, reason_writer = os.pipe()
+            files.callback(os.close, self._reason_reader)
+            try:
+                self._pid = _fork(dump, self._dump_file, reason_writer)
+            finally:
+                os.close(reason_writer)
             self._files = files.pop_all()
-
-    def _write(self, dump: Callable[[], bytes], parent: int, reason: int) -> NoReturn:
-        try:
-            gc.disable()
-            if _prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) or os.getppid() != parent:
-                raise OSError("the child could outlive the server")
-            logging.disable()
-            sys.stdout = sys.stderr = io.StringIO()
-            with suppress(OSError):  # if CPU time or memory is short, the server comes first
-                Path("/proc/self/oom_score_adj").write_bytes(b"1000")
-            with suppress(OSError):
-                lower_priority()
-            for each in descriptors() - {self._file.fileno(), reason}:
-                os.close(each)
-            resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0))
-            self._file.write(dump())
-            self._file.flush()
-            os._exit(DUMPED)
-        except BaseException as error:
-            text = f"{type(error).__name__}: {error}"
-            if isinstance(error, OSError) and error.errno == errno.EMFILE:
-                text = f"`dump` has tried to open a file or to import a module, at {error.filename}"
-            os.write(reason, text.encode(errors="replace")[:REASON_BYTES_MAX])
-        finally:
-            os._exit(1)
+        self._is_killed = False
+        self._hang_detector = _HangDetector(self._pid)
 
     def wait(self) -> bool:
         """Waits briefly. Returns whether the child has ended, or must be ended. Any thread may call this."""
         poll = select.poll()
-        poll.register(self._reason, select.POLLIN)
-        return bool(poll.poll(WAIT_MS)) or self._hangs()
-
-    def _hangs(self) -> bool:
-        now = time.monotonic()
-        with suppress(OSError):  # fields 14 and 15 of proc_pid_stat(5)
-            if (
-                cpu_times := Path(f"/proc/{self._pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-            ) == self._cpu_times:
-                return now > min(self._ends_at, self._ran_at + IDLE_S)
-            self._cpu_times, self._ran_at = cpu_times, now
-        return now > self._ends_at
+        poll.register(self._reason_reader, select.POLLIN)
+        if poll.poll(WAIT_MS):
+            return True
+        return self._hang_detector.is_hung()
 
     def slices(self) -> Iterator[bytes]:
         """Yields the dump, after waiting for it. Raises SnapshotAbandoned if the child has failed."""
         while not self.wait():
             pass
-        os.set_blocking(self._reason, False)
-        try:
-            reason = os.read(self._reason, REASON_BYTES_MAX).decode(errors="replace")
-        except BlockingIOError:
-            reason = f"the child was idle for {IDLE_S} s, or has not finished within {LIMIT_S} s"
-        if reason or (code := self._end()) != DUMPED:
+        reason = self._reason_of_failure()
+        if reason is not None:
             self.close()
-            self._on_failed(
-                reason or f"the child has ended with the status {code}. -9 often means a lack of memory"
-            )
+            self._dumper.give_up(reason)
             raise SnapshotAbandoned
-        self._file.seek(0)
-        yield from iter(partial(self._file.read, SLICE_BYTES), b"")
-
-    def _end(self) -> int:
-        """Returns the child's exit code. One that is already exiting keeps its code."""
-        pid, self._pid = self._pid, 0
-        os.kill(pid, signal.SIGKILL)
-        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        self._dump_file.seek(0)
+        while data := self._dump_file.read(SLICE_BYTES):
+            yield data
 
     def close(self) -> None:
         """Does not wait for a child that still runs. It has a low priority, and must free its copy of the state."""
-        pid, self._pid = self._pid, 0
         self._files.close()
-        if pid:
-            os.kill(pid, signal.SIGKILL)
-            with suppress(RuntimeError):  # without a free thread, a zombie remains
-                threading.Thread(target=os.waitpid, args=(pid, 0), name="dump-reaper", daemon=True).start()
+        if self._is_killed:
+            return
+        self._kill()
+        reaper = threading.Thread(target=os.waitpid, args=(self._pid, 0), name="dump-reaper", daemon=True)
+        with suppress(RuntimeError):  # without a free thread, a zombie remains
+            reaper.start()
+
+    def _reason_of_failure(self) -> str | None:
+        """Returns None if the dump is complete. Call it only after :meth:`wait` has returned True."""
+        os.set_blocking(self._reason_reader, False)
+        try:
+            reported = os.read(self._reason_reader, REASON_BYTES_MAX)
+        except BlockingIOError:
+            return f"the child was idle for {IDLE_S} s, or has not finished within {LIMIT_S} s"
+        if reported:
+            return reported.decode(errors="replace")
+        self._kill()  # a child that is already exiting keeps its code
+        _, status = os.waitpid(self._pid, 0)
+        code = os.waitstatus_to_exitcode(status)
+        if code != DUMPED:
+            return f"the child has ended with the status {code}. -9 often means a lack of memory"
+        return None
+
+    def _kill(self) -> None:
+        self._is_killed = True
+        os.kill(self._pid, signal.SIGKILL)
+
+
+class _HangDetector:
+    """Watches the CPU time of one child. It is hung after LIMIT_S in total, or after IDLE_S without progress."""
+
+    def __init__(self, pid: int) -> None:
+        self._stat = Path(f"/proc/{pid}/stat")
+        self._started_at = time.monotonic()
+        self._cpu_times: list[str] = []
+        self._progressed_at = self._started_at
+        """When ``_cpu_times`` last changed."""
+
+    def is_hung(self) -> bool:
+        now = time.monotonic()
+        if now > self._started_at + LIMIT_S:
+            return True
+        try:
+            cpu_times = self._read_cpu_times()
+        except OSError:
+            return False
+        if cpu_times != self._cpu_times:
+            self._cpu_times = cpu_times
+            self._progressed_at = now
+        return now > self._progressed_at + IDLE_S
+
+    def _read_cpu_times(self) -> list[str]:
+        """Returns utime and stime, the fields 14 and 15 of proc_pid_stat(5)."""
+        _, _, from_field_3 = self._stat.read_text().rpartition(
+            ")"
+        )  # field 2 is a name, which may have spaces
+        return from_field_3.split()[11:13]
+
+
+def _file_in_memory() -> int:
+    """Some builds of Python lack ``os.memfd_create``. Raises OSError, or AttributeError with a very old libc."""
+    descriptor = int(_libc.memfd_create(b"dump", MFD_CLOEXEC))
+    if descriptor < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return descriptor
+
+
+def _fork(dump: Callable[[], bytes], dump_file: BinaryIO, reason_writer: int) -> int:
+    """Starts a child with all signals blocked, and returns its ID. It returns only in the server."""
+    server_pid = os.getpid()
+    earlier_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    try:
+        # Python warns of a fork in a process with threads.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            pid = os.fork()
+            if pid == 0:
+                _run_child(dump, dump_file, reason_writer, server_pid)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, earlier_mask)
+    return pid
+
+
+# ---- in the child ----------------------------------------------------------------------------------------------
+
+
+def _run_child(
+    dump: Callable[[], bytes], dump_file: BinaryIO, reason_writer: int, server_pid: int
+) -> NoReturn:
+    """Writes the dump and exits with DUMPED, or writes the reason of its failure and exits with 1."""
+    try:
+        _isolate(server_pid, kept_descriptors={dump_file.fileno(), reason_writer})
+        dump_file.write(dump())
+        dump_file.flush()
+        os._exit(DUMPED)
+    except BaseException as error:
+        reason = _describe(error).encode(errors="replace")
+        os.write(reason_writer, reason[:REASON_BYTES_MAX])
+    finally:
+        os._exit(1)
+
+
+def _isolate(server_pid: int, kept_descriptors: set[int]) -> None:
+    """Gives up everything that the child shares with the server, as the module's docstring lists it."""
+    gc.disable()
+    prctl_result = _prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if prctl_result != 0 or os.getppid() != server_pid:
+        raise OSError("the child could outlive the server")
+    logging.disable()
+    sys.stdout = sys.stderr = io.StringIO()
+    with suppress(OSError):  # if memory is short, the kernel kills the child before the server
+        Path("/proc/self/oom_score_adj").write_bytes(b"1000")
+    with suppress(OSError):
+        lower_priority()
+    for descriptor in descriptors() - kept_descriptors:
+        os.close(descriptor)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0))
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, OSError) and error.errno == errno.EMFILE:
+        return f"`dump` has tried to open a file or to import a module, at {error.filename}"
+    return f"{type(error).__name__}: {error}"

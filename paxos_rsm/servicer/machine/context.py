@@ -24,7 +24,7 @@ class ContextMisused(AttributeError):
 
 
 class FirstContext:
-    """The ``context`` of a command in format 1. It collects the status.
+    """The ``context`` of a command under terms of format 1. It collects the status of one call.
 
     It must never get another public name. Old logs have calls that failed for lack of one, and these must fail again.
     """
@@ -44,12 +44,14 @@ class FirstContext:
         """Fails the call, and undoes nothing. As in grpcio, the code OK becomes UNKNOWN."""
         self.set_code(code)
         self.set_details(details)
-        self.status = self.status or StatusCode.UNKNOWN
+        if self.status is StatusCode.OK:
+            self.status = StatusCode.UNKNOWN
         raise MethodEnded(details)
 
     def retry_on_change(self) -> NoReturn:
         """Ends this run of a query. The server runs it again after a change, until the caller's deadline."""
-        if self._uuids is not None:
+        is_command = self._uuids is not None
+        if is_command:
             raise ContextMisused(self._CANNOT_WAIT)
         self.is_waiting = True
         raise MethodEnded
@@ -95,8 +97,7 @@ class ServiceContext(FirstContext):
 
     def invocation_metadata(self) -> tuple[Metadatum, ...]:
         """Returns the call's ``idempotency-key``, its metadata that is listed in ``metadata_keys``, and ``:caller``."""
-        logged = super().invocation_metadata()  # there, the caller's name and a NUL precede the key
-        return tuple(Metadatum(k, str(v).split("\0")[-1] if k == IDEMPOTENCY_KEY else v) for k, v in logged)
+        return tuple(map(_as_sent, super().invocation_metadata()))
 
     def checkpoint(self, cursor: Any) -> None:
         """Notes that a later run of this streaming query can continue from here, if it gets this :attr:`cursor`.
@@ -118,6 +119,14 @@ class ServiceContext(FirstContext):
         self.abort(status.code, status.details)
 
 
+def _as_sent(logged: Metadatum) -> Metadatum:
+    """Removes the caller's name and the NUL that precede an idempotency key in the log."""
+    if logged.key != IDEMPOTENCY_KEY:
+        return logged
+    _, _, key = str(logged.value).rpartition("\0")
+    return Metadatum(IDEMPOTENCY_KEY, key)
+
+
 def uuids_of(command: bytes, at: Position, time_ms: int) -> Iterator[UUID]:
     """Yields the IDs of a command. A restored cluster repeats positions, but at a later time."""
     state = blake2b(b"%d %d %d %s" % (time_ms, at.slot, at.index, command), digest_size=16)
@@ -131,7 +140,8 @@ def uuids_in(context: FirstContext) -> Iterator[UUID] | None:
     return context._uuids  # noqa: SLF001
 
 
-# These are functions, because a member of 0.8.0 must fail at the import. A missing method would make its state diverge.
+# The next two are functions, so that code that uses them fails at its import on a member of 0.8.0. A method that the
+# context lacks there would only fail the call, and that member's state would diverge.
 
 
 def caller_of(context: Any) -> str:
@@ -139,7 +149,8 @@ def caller_of(context: Any) -> str:
 
     Every member gets the same name. Aborts the call with UNAUTHENTICATED if there is none.
     """
-    if not (name := dict(context.invocation_metadata()).get(CALLER)):
+    name = dict(context.invocation_metadata()).get(CALLER)
+    if not name:
         context.abort(StatusCode.UNAUTHENTICATED, "this call names no caller")
     return str(name)
 
@@ -149,6 +160,7 @@ def new_uuid(context: Any) -> UUID:
 
     The UUID follows from the command and its position in the log. It can be guessed, so never use it as a secret.
     """
-    if (uuids := uuids_in(context)) is None:
+    uuids = uuids_in(context)
+    if uuids is None:
         raise ContextMisused("only a command can call new_uuid")
     return next(uuids)

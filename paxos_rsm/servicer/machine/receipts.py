@@ -15,13 +15,17 @@ from paxos_rsm.wire.codes import StatusCode
 
 log = logging.getLogger("paxos_rsm.services.servicer.receipts")  # operators filter by this name
 
-WARN_USAGE, RECOVERED_USAGE = 0.8, 0.7
-"""Shares of ``idempotency_bytes`` at which a member warns, and below which it may warn again."""
+WARN_USAGE = 0.8
+"""Share of ``idempotency_bytes`` above which a member warns."""
+RECOVERED_USAGE = 0.7
+"""Share of ``idempotency_bytes`` to which the usage must fall before the member warns again."""
 FILLS_UP = (
     "idempotency keys fill over 80% of idempotency_bytes. At 100%, new keys fail. Raise it, and code_version"
 )
-BATCH, BATCH_BYTES_MAX = 256, 1 << 20
-"""Number of receipts that are encoded at once. If they have more bytes than this, each is encoded alone."""
+BATCH_RECEIPTS = 256
+"""Number of receipts that a snapshot encodes at once."""
+BATCH_BYTES_MAX = 1 << 20
+"""Maximum bytes of such a batch. The receipts of a larger one are encoded one by one."""
 
 # The following constants are part of the format.
 ID_BYTES = 16
@@ -34,12 +38,6 @@ KEPT_SHARE = 4
 REUSED = failure(StatusCode.INVALID_ARGUMENT, "not executed: another request has used this idempotency key")
 
 
-def _batches(receipts: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    for start in range(0, len(receipts), BATCH):
-        batch = receipts[start : start + BATCH]
-        yield from [batch] if sum(map(len, batch)) <= BATCH_BYTES_MAX else zip(batch)
-
-
 class Receipts:
     """A receipt for each recent key, oldest first. Each is one bytes value, which a snapshot takes as it is.
 
@@ -48,6 +46,10 @@ class Receipts:
     """
 
     def __init__(self, stored: Iterable[bytes] = ()) -> None:
+        self.replace(stored)
+
+    def replace(self, stored: Iterable[bytes]) -> None:
+        """Replaces all receipts with those of a snapshot."""
         self._by_id = OrderedDict((receipt[:ID_BYTES], receipt) for receipt in stored)
         self._size_bytes = sum(len(receipt) + OVERHEAD_BYTES for receipt in self)
         self._has_warned = False
@@ -57,54 +59,99 @@ class Receipts:
 
     def encoded(self) -> tuple[int, Iterator[bytes]]:
         """Returns the size of the present receipts as fields of a ServiceSnapshot, and those fields in batches."""
-        receipts = list(
-            dict.values(self._by_id)
-        )  # much faster, and in the same order, because none is ever moved
-        field, sizes = ServiceSnapshot.RECEIPTS_FIELD_NUMBER, Counter(map(len, receipts))
-        size_bytes = sum(count * (len(length_prefix(field, size)) + size) for size, count in sizes.items())
-        return size_bytes, (ServiceSnapshot(receipts=each).SerializeToString() for each in _batches(receipts))
+        # The view of the base class is much faster. It has the same order, because no receipt is ever moved.
+        receipts = list(dict.values(self._by_id))
+        batches = (ServiceSnapshot(receipts=batch).SerializeToString() for batch in _batches(receipts))
+        return _encoded_bytes(receipts), batches
 
     def once(
         self, call: ServiceCall, request: bytes, time_ms: int, terms: Terms, execute: Callable[[], bytes]
     ) -> bytes:
-        """Returns the first result for the call's key, or else that of ``execute``. ``request`` is normalized."""
-        key = b""
-        for each in call.metadata:  # a generator is slower
-            if each.key == IDEMPOTENCY_KEY:
-                key = each.value
-                break
+        """Executes a command at most once for its key. ``request`` is the call's request after normalizing.
+
+        ==============================  ==========================================
+        the call has                    the result
+        ==============================  ==========================================
+        no key                          that of ``execute``
+        a known key, the same request   that in the receipt
+        a known key, another request    REUSED
+        a new key, the table is full    FULL
+        a new key                       that of ``execute``, which gets a receipt
+        ==============================  ==========================================
+        """
+        key = _key_of(call)
         if not key:
             return execute()
         key_id = blake2b(b"%s %s" % (call.path.encode(), key), digest_size=ID_BYTES).digest()
-        # The first survives an upgrade. The second survives a client that serializes a map in another order.
-        as_sent, as_normalized = crc32(call.request), crc32(request)
-        if receipt := self._by_id.get(key_id):
-            _, _, first_sent, first_normalized = HEAD.unpack_from(receipt)
-            is_retry = as_sent == first_sent or as_normalized == first_normalized
+        sent_crc = crc32(call.request)  # still matches after an upgrade has changed the terms
+        normalized_crc = crc32(request)  # still matches if a client serializes a map in another order
+
+        receipt = self._by_id.get(key_id)
+        if receipt is not None:
+            _, _, first_sent_crc, first_normalized_crc = HEAD.unpack_from(receipt)
+            is_retry = sent_crc == first_sent_crc or normalized_crc == first_normalized_crc
             return receipt[HEAD.size :] if is_retry else REUSED
+
         self._drop_before(time_ms - terms.idempotency_ms, kept_bytes=terms.idempotency_bytes // KEPT_SHARE)
         self._warn_if_filling(self._size_bytes / terms.idempotency_bytes)
         if self._size_bytes > terms.idempotency_bytes:
             return FULL
         result = execute()
-        receipt = self._by_id[key_id] = HEAD.pack(key_id, time_ms, as_sent, as_normalized) + result
+        receipt = HEAD.pack(key_id, time_ms, sent_crc, normalized_crc) + result
+        self._by_id[key_id] = receipt
         self._size_bytes += len(receipt) + OVERHEAD_BYTES
         return result
 
     def usage(self, now_ms: int, terms: Terms) -> float:
         """Returns the used share of the table. Only a new key drops receipts, so 0 if all of them have expired."""
-        newest = next(reversed(self._by_id.values()), None)
-        is_idle = newest is None or HEAD.unpack_from(newest)[1] < now_ms - terms.idempotency_ms
-        return 0 if is_idle else self._size_bytes / terms.idempotency_bytes
+        if not self._by_id:
+            return 0
+        newest = next(reversed(self._by_id.values()))
+        _, newest_ms, _, _ = HEAD.unpack_from(newest)
+        if newest_ms < now_ms - terms.idempotency_ms:
+            return 0
+        return self._size_bytes / terms.idempotency_bytes
 
     def _warn_if_filling(self, usage: float) -> None:
-        if usage > WARN_USAGE and not self._has_warned:
+        if usage <= RECOVERED_USAGE:
+            self._has_warned = False
+        elif usage > WARN_USAGE and not self._has_warned:
             log.warning(FILLS_UP)
-        self._has_warned = usage > (RECOVERED_USAGE if self._has_warned else WARN_USAGE)
+            self._has_warned = True
 
     def _drop_before(self, before_ms: int, kept_bytes: int) -> None:
+        """Drops the oldest receipts while they are from before ``before_ms``, and the table exceeds ``kept_bytes``."""
         while self._size_bytes > kept_bytes:
-            key_id, time_ms, _, _ = HEAD.unpack_from(next(iter(self)))
+            oldest = next(iter(self._by_id.values()))
+            key_id, time_ms, _, _ = HEAD.unpack_from(oldest)
             if time_ms >= before_ms:
                 break
-            self._size_bytes -= len(self._by_id.pop(key_id)) + OVERHEAD_BYTES
+            del self._by_id[key_id]
+            self._size_bytes -= len(oldest) + OVERHEAD_BYTES
+
+
+def _key_of(call: ServiceCall) -> bytes:
+    """Returns the idempotency key of a call. Empty: it has none."""
+    for header in call.metadata:
+        if header.key == IDEMPOTENCY_KEY:
+            return header.value
+    return b""
+
+
+def _encoded_bytes(receipts: Sequence[bytes]) -> int:
+    """Returns the size of the receipts as fields of a ServiceSnapshot, without encoding them."""
+    total_bytes = 0
+    for size_bytes, count in Counter(map(len, receipts)).items():
+        prefix = length_prefix(ServiceSnapshot.RECEIPTS_FIELD_NUMBER, size_bytes)
+        total_bytes += count * (len(prefix) + size_bytes)
+    return total_bytes
+
+
+def _batches(receipts: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    for start in range(0, len(receipts), BATCH_RECEIPTS):
+        batch = receipts[start : start + BATCH_RECEIPTS]
+        if sum(map(len, batch)) <= BATCH_BYTES_MAX:
+            yield batch
+        else:
+            for receipt in batch:
+                yield [receipt]

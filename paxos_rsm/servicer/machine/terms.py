@@ -5,7 +5,7 @@ log has the terms, and every member *normalizes* requests and responses with the
 """
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 
 from google.protobuf.descriptor_pool import DescriptorPool
@@ -13,16 +13,18 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto.servicer_pb2 import ServiceTerms
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.servicer.messages.compatibility import lacking
-from paxos_rsm.servicer.messages.schema import Descriptor, UserMethod, inner_messages, is_map
+from paxos_rsm.servicer.machine.service import UsersService
+from paxos_rsm.servicer.messages.compatibility import lacking_names
+from paxos_rsm.servicer.messages.schema import Descriptor, ServiceSchema, UserMethod, inner_messages, is_map
 
 log = logging.getLogger("paxos_rsm.services.servicer.terms")  # operators filter by this name
 
-FIRST_FORMAT, FORMAT = 1, 2
-"""Numbers of the rules by which calls are executed. Anything that changes a result or a snapshot needs a new one.
+# A format numbers the rules by which calls are executed. Anything that changes a result or a snapshot needs a new one.
+FIRST_FORMAT = 1
+"""The only format of release 0.8.0. Commands get a FirstContext."""
+FORMAT = 2
+"""The newest format. Commands get a ServiceContext."""
 
-Release 0.8.0 has only format 1. In format 2, commands get a ServiceContext instead of a FirstContext.
-"""
 DISCARD_DEPTH = 60
 """Levels of nesting that ``DiscardUnknownFields`` is sure to reach. Its C implementation silently skips deeper ones."""
 RESTART = "and start the server again. Only if it then refuses the code as changed, delete the file `machine`"
@@ -33,7 +35,10 @@ RENAMED = (
 
 
 class Terms:
-    """Decoded ServiceTerms. Their message classes are in a separate pool, so they do not depend on the local code."""
+    """Decoded ServiceTerms. They never change, so :func:`decode_terms` shares them.
+
+    Their message classes are in a separate pool, and do not depend on the local code.
+    """
 
     def __init__(self, encoded: bytes) -> None:
         message = ServiceTerms.FromString(encoded)
@@ -44,38 +49,72 @@ class Terms:
         self.code_version = message.code_version
         self.idempotency_ms = message.idempotency_ms
         self.idempotency_bytes = message.idempotency_bytes
-        pool = DescriptorPool()
-        files = [pool.AddSerializedFile(file) for file in message.files]
-        services = [service for file in files for service in file.services_by_name.values()]
-        methods = [UserMethod(method) for service in services for method in service.methods]
-        self.methods: Mapping[str, UserMethod] = {method.path: method for method in methods}
+        self.methods = _methods_in(message.files)
 
-    def check_code(self, own: "Terms", implemented: Mapping[str, UserMethod]) -> None:
-        """Raises MachineFailed if code with the terms ``own`` cannot follow these, or has forgotten its new version.
+    def check_code(self, local_terms: "Terms", implemented: Mapping[str, UserMethod]) -> None:
+        """Raises MachineFailed if code with ``local_terms`` cannot follow these, or has forgotten its new version.
 
-        Unlike ``own``, ``implemented`` includes the retired names.
+        Unlike ``local_terms``, ``implemented`` includes the retired names.
         """
-        if own.encoded == self.encoded:
+        if local_terms.encoded == self.encoded:
             return
-        if names := ", ".join(sorted({*lacking(self.methods, implemented)})):
+        self._check_implemented(implemented)
+        if local_terms.code_version == self.code_version:
+            self._check_unchanged(local_terms)
+
+    def _check_implemented(self, implemented: Mapping[str, UserMethod]) -> None:
+        missing = lacking_names(self.methods, implemented)
+        if missing:
             raise MachineFailed(
-                f"the cluster uses {names}, which this code lacks or changes. Put it back, {RESTART}. To remove it, "
+                f"the cluster uses {missing}, which this code lacks or changes. Put it back, {RESTART}. To remove it, "
                 "first run a version that lists it in retired_names, and stop that cleanly. For any other change, stop "
                 "all members, and raise both code_version and oldest_compatible_version (docs/build/changing-code.md)"
             )
-        if names := ", ".join(sorted({*lacking(self.methods, implemented, in_json=True)})):
-            log.warning(RENAMED, names)
-        if own.code_version != self.code_version:
-            return
-        if names := ", ".join(sorted({*lacking(own.methods, self.methods)})):
-            raise MachineFailed(f"this code adds {names}. Raise code_version, {RESTART}")
-        if names := ", ".join(sorted({*lacking(self.methods, own.methods)})):
-            raise MachineFailed(f"this code retires {names}. Raise code_version, {RESTART}")
-        if (own.idempotency_ms, own.idempotency_bytes) != (self.idempotency_ms, self.idempotency_bytes):
+        renamed = lacking_names(self.methods, implemented, in_json=True)
+        if renamed:
+            log.warning(RENAMED, renamed)
+
+    def _check_unchanged(self, local_terms: "Terms") -> None:
+        """Terms are logged once for each version, so a change under the same version would never take effect."""
+        added = lacking_names(local_terms.methods, self.methods)
+        if added:
+            raise MachineFailed(f"this code adds {added}. Raise code_version, {RESTART}")
+        retired = lacking_names(self.methods, local_terms.methods)
+        if retired:
+            raise MachineFailed(f"this code retires {retired}. Raise code_version, {RESTART}")
+        if (
+            local_terms.idempotency_ms != self.idempotency_ms
+            or local_terms.idempotency_bytes != self.idempotency_bytes
+        ):
             log.warning("the new idempotency limits have no effect until you raise code_version")
 
 
 decode_terms = cache(Terms)
+
+
+def _methods_in(files: Iterable[bytes]) -> Mapping[str, UserMethod]:
+    """Returns the methods of serialized protos, by path. Each file must follow those that it imports."""
+    pool = DescriptorPool()
+    file_descriptors = [pool.AddSerializedFile(file) for file in files]
+    methods = {}
+    for file in file_descriptors:
+        for service in file.services_by_name.values():
+            for descriptor in service.methods:
+                method = UserMethod(descriptor)
+                methods[method.path] = method
+    return methods
+
+
+def terms_of(machine: UsersService, schema: ServiceSchema, format_number: int = FORMAT) -> Terms:
+    """Returns the terms that the local code would log. It reads only settings, so a class will do as ``machine``."""
+    message = ServiceTerms(
+        format=format_number,
+        code_version=machine.code_version,
+        files=schema.files,
+        idempotency_ms=machine.idempotency_ms,
+        idempotency_bytes=machine.idempotency_bytes,
+    )
+    return decode_terms(message.SerializeToString())
 
 
 def normalized(message_type: type[Message], data: bytes) -> bytes:
@@ -87,16 +126,27 @@ def normalized(message_type: type[Message], data: bytes) -> bytes:
 
 def _discard_unknown_fields(message: Message) -> None:
     message.DiscardUnknownFields()
+    # Each level takes at least one byte, so a short message is not deep.
     if _can_nest_deeply(message.DESCRIPTOR) and len(message.SerializePartialToString()) > DISCARD_DEPTH:
-        for field, value in message.ListFields():
-            items = value.values() if is_map(field) else value
-            for inner in items if field.is_repeated else [value]:
-                if isinstance(inner, Message):
-                    _discard_unknown_fields(inner)
+        for inner in _messages_in(message):
+            _discard_unknown_fields(inner)
+
+
+def _messages_in(message: Message) -> Iterator[Message]:
+    """Yields the messages that are one level below ``message``."""
+    for field, value in message.ListFields():
+        if is_map(field):
+            items = value.values()
+        elif field.is_repeated:
+            items = value
+        else:
+            items = [value]
+        yield from (item for item in items if isinstance(item, Message))
 
 
 @cache
 def _can_nest_deeply(message: Descriptor) -> bool:
+    """Whether a message of this type can have more than DISCARD_DEPTH levels."""
     level = {message}
     for _ in range(DISCARD_DEPTH):
         level = inner_messages(level)

@@ -1,6 +1,6 @@
 """Compares two versions of a proto. The rules are stricter than gRPC's: both must read the same values in a message."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from google.protobuf.message_factory import GetMessageClass
 
@@ -9,32 +9,50 @@ from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.varint import length_delimited
 
 
-def lacking(
+def lacking_names(
     wanted: Mapping[str, UserMethod], offered: Mapping[str, UserMethod], *, in_json: bool = False
-) -> Iterator[str]:
-    """Yields the names of the wanted methods, fields and enum values that are not offered, or have another meaning.
+) -> str:
+    """Lists the wanted methods, fields and enum values that are not offered, or have another meaning.
 
-    ``in_json`` also yields those that have another name in JSON.
+    The names are sorted, and separated by commas. Empty: nothing is lacking. ``in_json`` also lists those that have
+    another name in JSON.
     """
-    yield from wanted.keys() - offered.keys()
-    pairs: list[tuple[Descriptor, Descriptor]] = []
+    names = set(wanted.keys() - offered.keys())
+    message_pairs: list[tuple[Descriptor, Descriptor]] = []
     for path in wanted.keys() & offered.keys():
-        pairs.append((wanted[path].request_type.DESCRIPTOR, offered[path].request_type.DESCRIPTOR))
-        pairs.append((wanted[path].response_type.DESCRIPTOR, offered[path].response_type.DESCRIPTOR))
-    for message, other_message in pairs:  # also visits the pairs that it appends
+        message_pairs.append((wanted[path].request_type.DESCRIPTOR, offered[path].request_type.DESCRIPTOR))
+        message_pairs.append((wanted[path].response_type.DESCRIPTOR, offered[path].response_type.DESCRIPTOR))
+    names.update(_lacking_in_messages(message_pairs, in_json=in_json))
+    return ", ".join(sorted(names))
+
+
+def _lacking_in_messages(pairs: Iterable[tuple[Descriptor, Descriptor]], *, in_json: bool) -> Iterator[str]:
+    """Compares pairs of a wanted and an offered message, and the messages in their fields, at any depth."""
+    waiting = list(pairs)
+    found = set(waiting)
+    while waiting:
+        message, other_message = waiting.pop()
         for field in message.fields:
             other = _counterpart(field, other_message.fields_by_name, other_message.fields_by_number)
-            if in_json and other is not None and other.json_name != field.json_name:
-                yield field.full_name
             if other is None or not _reads_alike(field, other):
                 yield field.full_name
-            elif field.enum_type:
-                by_name, by_number = other.enum_type.values_by_name, other.enum_type.values_by_number
-                for value in field.enum_type.values:
-                    if not _counterpart(value, by_name, {} if in_json else by_number):
-                        yield f"{field.enum_type.full_name}.{value.name}"
-            elif field.message_type and (field.message_type, other.message_type) not in pairs:
-                pairs.append((field.message_type, other.message_type))
+                continue
+            if in_json and other.json_name != field.json_name:
+                yield field.full_name
+            if field.enum_type:
+                yield from _lacking_values(field.enum_type, other.enum_type, in_json=in_json)
+            elif field.message_type:
+                inner_pair = (field.message_type, other.message_type)
+                if inner_pair not in found:
+                    found.add(inner_pair)
+                    waiting.append(inner_pair)
+
+
+def _lacking_values(enum: Descriptor, other_enum: Descriptor, *, in_json: bool) -> Iterator[str]:
+    by_number = {} if in_json else other_enum.values_by_number  # JSON knows a value only by its name
+    for value in enum.values:
+        if _counterpart(value, other_enum.values_by_name, by_number) is None:
+            yield f"{enum.full_name}.{value.name}"
 
 
 def _counterpart(
@@ -42,20 +60,24 @@ def _counterpart(
 ) -> Descriptor | None:
     """Returns the field or enum value with the same number. None if it is gone, or its name has another number."""
     other = by_name.get(part.name) or by_number.get(part.number)
-    return other if other and other.number == part.number else None
+    if other is None or other.number != part.number:
+        return None
+    return other
 
 
 def _reads_alike(field: Descriptor, other: Descriptor) -> bool:
     """Whether ``other`` gives the same value as ``field`` for each message that the proto of ``field`` writes."""
-    shared = {*field.containing_type.fields_by_number} & {*other.containing_type.fields_by_number}
-    return (
-        _type_of(field) == _type_of(other)
-        and (other.has_presence or not field.has_presence)
-        and _oneof_numbers(field) & shared == _oneof_numbers(other) & shared
-    )
+    if _type_of(field) != _type_of(other):
+        return False
+    if field.has_presence and not other.has_presence:
+        return False
+    # A oneof may gain or lose a field that the other proto lacks.
+    in_both = set(field.containing_type.fields_by_number) & set(other.containing_type.fields_by_number)
+    return _oneof_numbers(field) & in_both == _oneof_numbers(other) & in_both
 
 
 def _type_of(field: Descriptor) -> tuple[object, ...]:
+    """Returns everything about a field's type that affects the value that a reader gets."""
     default = None if field.is_repeated else repr(field.default_value)  # a NaN does not equal itself
     is_closed_enum = field.enum_type is not None and field.enum_type.is_closed
     is_checked_text = field.type == field.TYPE_STRING and _requires_utf8(field)
@@ -64,7 +86,9 @@ def _type_of(field: Descriptor) -> tuple[object, ...]:
 
 def _oneof_numbers(field: Descriptor) -> set[int]:
     """Returns the numbers of a field and of those that it displaces."""
-    return {each.number for each in (field.containing_oneof.fields if field.containing_oneof else [field])}
+    if field.containing_oneof is None:
+        return {field.number}
+    return {each.number for each in field.containing_oneof.fields}
 
 
 def _requires_utf8(field: Descriptor) -> bool:

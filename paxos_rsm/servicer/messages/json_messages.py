@@ -1,4 +1,11 @@
-"""Reads and writes a service's messages as JSON. The mapping is protobuf's, which this module makes stricter."""
+"""Reads and writes a service's messages as JSON. The mapping is protobuf's, which this module makes stricter.
+
+Protobuf's parser accepts some wrong values, and silently changes others. So a request takes three steps:
+
+1. Parse the JSON, and refuse repeated names and numbers that are not finite.
+2. Walk it beside its descriptor (``_exact``). Refuse each wrong value, or rewrite it so that protobuf reads it exactly.
+3. Let protobuf build the message.
+"""
 
 import json
 import logging
@@ -6,7 +13,6 @@ import math
 import re
 from codecs import BOM_UTF8
 from collections import Counter
-from contextlib import suppress
 from typing import Any
 
 from google.protobuf import json_format
@@ -18,13 +24,14 @@ log = logging.getLogger("paxos_rsm.servicer.json_messages")  # operators filter 
 
 BASE64 = re.compile(r"[-\w+/\r\n]*+=?=?[\r\n]*", re.ASCII)
 """Either alphabet, with or without padding and line breaks."""
-OWN_FORMS = {
+SPECIAL_FORMS = {
     f"google/protobuf/{name}.proto" for name in ("wrappers", "timestamp", "duration", "field_mask", "struct", "any")
 }  # fmt: skip
 """The files of the types that JSON does not write as an object of their fields."""
 TIMESTAMP = re.compile(r"[^T]*+T[\d:]*+(\.\d*+)?(Z|[-+]\d\d?:\d\d?\s*)")
 """Protobuf would misread an exponent in the seconds, and does not say that the time zone is missing."""
 REASON_CHARS_MAX = 400
+"""Maximum characters of an error's text, which may quote the request."""
 IGNORED = (
     "a JSON request has %.200a, which this member's proto lacks, so the call runs without it. If you have renamed it, "
     "keep its old JSON name (docs/reference/state-machines.md#changes-that-need-no-new-version)"
@@ -32,7 +39,7 @@ IGNORED = (
 IGNORED_MAX = 100
 """Maximum number of ignored names that a process logs."""
 _ignored: set[int] = set()
-"""The hashes of the logged names, which can be long."""
+"""The hashes of the ignored names that this process has logged. The names themselves can be long."""
 
 
 def request_from_json(data: bytes, request_type: Any, *, ignores_unknown: bool = False) -> bytes:
@@ -40,13 +47,15 @@ def request_from_json(data: bytes, request_type: Any, *, ignores_unknown: bool =
     if not data.removeprefix(BOM_UTF8).strip():
         return b""
     try:
-        value = _DECODER.decode(data.decode(json.detect_encoding(data), "surrogatepass"))
+        text = data.decode(json.detect_encoding(data), "surrogatepass")
+        value = _DECODER.decode(text)
         return request_from_value(value, request_type, ignores_unknown=ignores_unknown)
     except RecursionError:
         raise ValueError(json_values.TOO_DEEP) from None
     except ValueError as error:
         # A second line lists fields, which could be those of any proto in this process.
-        raise ValueError(str(error)[:REASON_CHARS_MAX].partition("\n")[0]) from None
+        first_line, _, _ = str(error)[:REASON_CHARS_MAX].partition("\n")
+        raise ValueError(first_line) from None
 
 
 def request_from_value(value: Any, request_type: Any, *, ignores_unknown: bool = False) -> bytes:
@@ -59,10 +68,9 @@ def request_from_value(value: Any, request_type: Any, *, ignores_unknown: bool =
         data: bytes = message.SerializeToString(deterministic=True)
     except Exception as error:  # protobuf raises many kinds, even SystemError
         raise ValueError(json_values.cause_of(error)) from None
-    for name in unknown if ignores_unknown else ():
-        if len(_ignored) < IGNORED_MAX and hash(name) not in _ignored:
-            _ignored.add(hash(name))
-            log.warning(IGNORED, name)
+    if ignores_unknown:
+        for name in unknown:
+            _warn_once_of_ignored(name)
     return data
 
 
@@ -75,15 +83,23 @@ def response_as_json(data: bytes, response_type: Any) -> bytes:
         raise ValueError(str(error)[:REASON_CHARS_MAX]) from None
 
 
+def _warn_once_of_ignored(name: str) -> None:
+    if len(_ignored) < IGNORED_MAX and hash(name) not in _ignored:
+        _ignored.add(hash(name))
+        log.warning(IGNORED, name)
+
+
 def _object_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(found := dict(pairs)) < len(pairs):
+    found = dict(pairs)
+    if len(found) < len(pairs):
         [(name, _)] = Counter(name for name, _ in pairs).most_common(1)
         raise ValueError(f"{name!r} is given twice")
     return found
 
 
 def _finite(text: str) -> float:
-    if not math.isfinite(number := json_values.number_of(text)):
+    number = json_values.number_of(text)
+    if not math.isfinite(number):
         raise ValueError(f"{text} is not a finite number")
     return number
 
@@ -97,52 +113,77 @@ def _exact(value: Any, message: Descriptor, unknown: list[str]) -> Any:
 
     Raises ValueError for a value that protobuf would take although it is wrong, such as [] for a message.
     """
-    if message.file.name in OWN_FORMS:
-        return _exact_own_form(value, message, unknown)
+    if message.file.name in SPECIAL_FORMS:
+        return _exact_special_form(value, message, unknown)
     if not isinstance(value, dict):
         raise ValueError(f"{message.name} needs a JSON object")
-    exact, fields = {}, json_values.fields_of(message)
+    fields = json_values.fields_of(message)
+    exact = dict(value)
     for name, given in value.items():
-        exact[name] = given
-        if (field := fields.get(name)) is None and name.startswith("["):
-            with suppress(KeyError):
-                field = message.file.pool.FindExtensionByName(name[1:-1])
+        field = fields.get(name) or _extension_named(name, message)
         if field is None:
             unknown.append(f"{message.full_name}.{name}")
         elif name == field.name and name != field.json_name and field.json_name in value:
-            raise ValueError(f"{name} is given twice")
-        elif not field.is_repeated:
-            if given is not None:
-                exact[name] = _exact_field(given, field, unknown)
-        elif isinstance(given, dict) and is_map(field):
-            keys, values = field.message_type.fields
-            exact[name] = {
-                json_values.exact_scalar(key, keys): _exact_field(given[key], values, unknown)
-                for key in given
-            }
-        elif isinstance(given, list) and not is_map(field):
-            exact[name] = [_exact_field(each, field, unknown) for each in given]
+            raise ValueError(f"{name} is given twice")  # in both spellings
+        elif field.is_repeated:
+            exact[name] = _exact_repeated(given, field, unknown)
+        elif given is not None:
+            exact[name] = _exact_field(given, field, unknown)
     return exact
 
 
-def _exact_own_form(value: Any, message: Descriptor, unknown: list[str]) -> Any:
+def _extension_named(name: str, message: Descriptor) -> Descriptor | None:
+    """JSON writes an extension as its full name in brackets."""
+    if not name.startswith("["):
+        return None
+    try:
+        return message.file.pool.FindExtensionByName(name[1:-1])
+    except KeyError:
+        return None
+
+
+def _exact_repeated(value: Any, field: Descriptor, unknown: list[str]) -> Any:
+    """Like :func:`_exact`, for a map or a list. Protobuf itself refuses a container of the wrong kind."""
+    if isinstance(value, dict) and is_map(field):
+        key_field, item_field = field.message_type.fields
+        return {
+            json_values.exact_scalar(key, key_field): _exact_field(item, item_field, unknown)
+            for key, item in value.items()
+        }
+    if isinstance(value, list) and not is_map(field):
+        return [_exact_field(item, field, unknown) for item in value]
+    return value
+
+
+def _exact_special_form(value: Any, message: Descriptor, unknown: list[str]) -> Any:
+    """Like :func:`_exact`, for a type from SPECIAL_FORMS."""
     if message.file.name == "google/protobuf/wrappers.proto":
         return _exact_field(value, message.fields[0], unknown)
     if message.name == "Duration":
         return json_values.exact_duration(value)
+    if message.name == "Any":
+        return _exact_any(value, message, unknown)
     if message.name == "Timestamp" and not TIMESTAMP.fullmatch(str(value)):
         raise ValueError(f"{value!r:.60} is not a Timestamp with a time zone, such as '2027-01-02T03:04:05Z'")
-    if message.name == "Any" and not isinstance(value, dict):
+    return value
+
+
+def _exact_any(value: Any, message: Descriptor, unknown: list[str]) -> Any:
+    """An Any has the fields of its message beside ``@type``, or a special form under ``value``."""
+    if not isinstance(value, dict):
         raise ValueError("Any needs a JSON object")
-    if message.name != "Any" or "@type" not in value:
+    if "@type" not in value:
         return value
-    inner = message.file.pool.FindMessageTypeByName(str(value["@type"]).rpartition("/")[2])
-    if inner.file.name in OWN_FORMS:
+    _, _, type_name = str(value["@type"]).rpartition("/")
+    inner = message.file.pool.FindMessageTypeByName(type_name)
+    if inner.file.name in SPECIAL_FORMS:
         return value | {"value": _exact(value["value"], inner, unknown)}
-    return value | _exact({name: each for name, each in value.items() if name != "@type"}, inner, unknown)
+    inner_fields = {name: each for name, each in value.items() if name != "@type"}
+    return value | _exact(inner_fields, inner, unknown)
 
 
 def _exact_field(value: Any, field: Descriptor, unknown: list[str]) -> Any:
+    """Like :func:`_exact`, for one value of a field."""
     if field.message_type is not None:
         return _exact(value, field.message_type, unknown)
     if field.type == field.TYPE_BYTES and not (isinstance(value, str) and BASE64.fullmatch(value)):

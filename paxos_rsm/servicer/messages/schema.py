@@ -1,4 +1,4 @@
-"""Finds the methods of a servicer in its generated code."""
+"""Finds the methods of a servicer in its generated code, and decides how each of them is served."""
 
 import sys
 from collections.abc import Callable, Iterable
@@ -23,39 +23,45 @@ NO_PROTO_PLUS = (
     "Stubs and messages of proto-plus do not work: generate them from the .proto with grpc_tools.protoc"
 )
 
+# Each decorator sets one of these attributes on its method.
+QUERY_ATTRIBUTE = "no_side_effects"
+UNREPLICATED_ATTRIBUTE = "not_replicated"
+PRIVATE_ATTRIBUTE = "is_private"
+
 
 def no_side_effects(method: F) -> F:
-    """Marks a method of a ServiceMachine as a query, like ``option idempotency_level = NO_SIDE_EFFECTS`` in its proto.
+    """Makes a method of a ServiceMachine a query, like ``option idempotency_level = NO_SIDE_EFFECTS`` in its proto.
 
     A query runs on one member, and must not change the state. It may wait for a change, and stream its responses.
-    A method that overrides a marked one needs its own mark, and so does each variant of a ``singledispatchmethod``.
+    An override needs this decorator again, and so does each variant of a ``singledispatchmethod``.
     """
-    vars(method.func if isinstance(method, singledispatchmethod) else method)["no_side_effects"] = True
+    function = method.func if isinstance(method, singledispatchmethod) else method
+    vars(function)[QUERY_ATTRIBUTE] = True
     return method
 
 
 def not_replicated(method: Callable[..., Any]) -> Any:
-    """Marks a method of a ServiceMachine as ordinary code, which runs in a thread of the member that got the call.
+    """Makes a method of a ServiceMachine ordinary code, which runs in a thread of the member that got the call.
 
     It may block, do I/O, and stream in both directions. Its ``self`` has only the class's functions. It reaches the
     state through stubs on ``context.channel``; see :class:`CallContext`. It is not atomic: if its member fails, its
-    commands so far remain. Overrides inherit the mark.
+    commands so far remain. Overrides inherit the decorator.
     """
-    vars(method)["not_replicated"] = True
+    vars(method)[UNREPLICATED_ATTRIBUTE] = True
     return method
 
 
 def private(method: F) -> F:
-    """Hides a command or a query of a ServiceMachine from callers. Overrides inherit the mark.
+    """Hides a command or a query of a ServiceMachine from callers. Overrides inherit the decorator.
 
     Only ``context.channel`` and the sessions of administrators, such as a :class:`ServiceChannel`, reach it.
     """
-    vars(method)["is_private"] = True
+    vars(method)[PRIVATE_ATTRIBUTE] = True
     return method
 
 
 class UserMethod:
-    """A method of a user's proto."""
+    """A method of a user's proto, with the message classes of the pool that its descriptor is in."""
 
     def __init__(self, descriptor: Descriptor) -> None:
         self.name: str = descriptor.name
@@ -63,22 +69,28 @@ class UserMethod:
         self.request_type = GetMessageClass(descriptor.input_type)
         self.response_type = GetMessageClass(descriptor.output_type)
         self.is_stream: bool = descriptor.server_streaming
+        """Whether it streams its responses."""
         self.takes_stream: bool = descriptor.client_streaming
         self.is_query: bool = descriptor.GetOptions().idempotency_level == MethodOptions.NO_SIDE_EFFECTS
+        """Whether its proto says so. In a ServiceSchema, :func:`no_side_effects` counts too."""
 
     def code_in(self, cls: type) -> Any:
         """Returns the function of a servicer that executes this method."""
         code = getattr_static(cls, self.name)
-        return code.dispatcher.dispatch(self.request_type) if isinstance(code, singledispatchmethod) else code
+        if isinstance(code, singledispatchmethod):
+            return code.dispatcher.dispatch(self.request_type)
+        return code
 
-    def has_mark(self, cls: type, mark: str) -> bool:
-        """Whether this method, or one that it overrides, has a mark. That may be on a descriptor or on its function."""
-        return any(
-            hasattr(code, mark)
-            for base in cls.__mro__
-            if self.name in vars(base)
-            for code in (vars(base)[self.name], getattr(base, self.name), self.code_in(base))
-        )
+    def has_decorator(self, cls: type, attribute: str) -> bool:
+        """Whether a decorator has set ``attribute`` on this method in ``cls``, or on one that it overrides."""
+        for base in cls.__mro__:
+            if self.name not in vars(base):
+                continue
+            # The decorator may stand above or below another one, such as staticmethod or singledispatchmethod.
+            places = (vars(base)[self.name], getattr(base, self.name), self.code_in(base))
+            if any(hasattr(place, attribute) for place in places):
+                return True
+        return False
 
 
 def find_method(path: str) -> UserMethod:
@@ -88,99 +100,137 @@ def find_method(path: str) -> UserMethod:
 
 def wrong_message(rule: str, message: object) -> TypeError:
     """Returns the error for a message of another class. A class of proto-plus has the same name as the right one."""
-    is_proto_plus = type(type(message)).__module__ == "proto.message"
+    metaclass = type(type(message))
+    is_proto_plus = metaclass.__module__ == "proto.message"
     return TypeError(f"{rule}. {NO_PROTO_PLUS}" if is_proto_plus else rule)
 
 
 class ServiceSchema:
-    """What a class offers. The constructor raises TypeError if that is nothing."""
+    """The methods that a class offers. It never changes, so :func:`schema_of` shares it among all instances.
+
+    The first row that fits a method decides where it is listed:
+
+    ==================================================  =================  =================================
+    the method                                          if implemented     otherwise
+    ==================================================  =================  =================================
+    has ``@not_replicated``                             unreplicated
+    streams requests, or is a command that streams      refused_paths and  refused_paths
+                                                        unserved_paths
+    is unary, or is a query that streams                served             nowhere
+    ==================================================  =================  =================================
+
+    The constructor raises TypeError if the class serves no unary method, or has a wrong name in ``retired_names``.
+    """
 
     def __init__(self, cls: type) -> None:
         self.services: dict[str, Descriptor] = {}
+        """The generated services among the base classes, by full name."""
         self.served: dict[str, UserMethod] = {}
-        """The unary methods and streaming queries that the class implements, by path."""
-        self.refused_paths: list[str] = []
-        """The other streaming methods."""
-        self.unserved_paths: list[str] = []
-        """Those of them that the class implements."""
+        """The commands and queries that the class implements, by path."""
         self.unreplicated: dict[str, UserMethod] = {}
-        """The methods with :func:`not_replicated`. The terms and the log never have them."""
+        """The methods with :func:`not_replicated`, by path. The terms and the log never have them."""
+        self.refused_paths: list[str] = []
+        """The streaming methods that a replicated service cannot have."""
+        self.unserved_paths: list[str] = []
+        """The refused methods that the class implements all the same."""
         self.private_paths: set[str] = set()
         for base in filter(_is_generated_servicer, cls.__mro__):
             service = _service_of(base)
             self.services[service.full_name] = service
             for descriptor in service.methods:
-                method = UserMethod(descriptor)
-                method.is_query |= hasattr(method.code_in(cls), "no_side_effects")
-                is_implemented = getattr(cls, method.name) is not getattr(base, method.name)
-                if method.has_mark(cls, "is_private"):
-                    self.private_paths.add(method.path)
-                if method.has_mark(cls, "not_replicated"):
-                    self.unreplicated[method.path] = method
-                elif method.takes_stream or (method.is_stream and not method.is_query):
-                    self.refused_paths.append(method.path)
-                    self.unserved_paths += [method.path] * is_implemented
-                elif is_implemented:
-                    self.served[method.path] = method
+                self._add(UserMethod(descriptor), cls, generated_base=base)
+
         self.methods = {path: method for path, method in self.served.items() if not method.is_stream}
-        """The methods that the terms declare."""
+        """The served unary methods, which the terms declare unless they are retired."""
         if not self.methods:
             raise TypeError(
                 f"derive the class from a generated servicer too, and implement a unary method. {NO_PROTO_PLUS}"
             )
-        files = imports_first(service.file for service in self.services.values())
-        self.file_names = {file.name for file in files}
-        retired = {name.strip("/").replace("/", ".") for name in getattr(cls, "retired_names", ())}
+        retired = frozenset(map(_full_name_of, getattr(cls, "retired_names", ())))
         self.offered = {
-            path: m for path, m in self.served.items() if path[1:].replace("/", ".") not in retired
+            path: method for path, method in self.served.items() if _full_name_of(path) not in retired
         }
         """The served methods that are not retired."""
+        callable_methods = self.served | self.unreplicated
         self.public = {
-            path: m for path, m in (self.served | self.unreplicated).items() if path not in self.private_paths
+            path: method for path, method in callable_methods.items() if path not in self.private_paths
         }
         """The methods that ports offer to callers."""
-        self.files = [self._as_agreed(file, retired) for file in files]
+
+        files = imports_first(service.file for service in self.services.values())
+        self.file_names = {file.name for file in files}
+        self.files = self._files_for_terms(files, retired)
         """The protos with their imports, as in ``ServiceTerms.files``."""
-        if retired:
+
+    def _add(self, method: UserMethod, cls: type, generated_base: type) -> None:
+        """Lists a method according to the table above."""
+        if hasattr(method.code_in(cls), QUERY_ATTRIBUTE):
+            method.is_query = True
+        if method.has_decorator(cls, PRIVATE_ATTRIBUTE):
+            self.private_paths.add(method.path)
+
+        is_implemented = getattr(cls, method.name) is not getattr(generated_base, method.name)
+        is_streaming_command = method.is_stream and not method.is_query
+        if method.has_decorator(cls, UNREPLICATED_ATTRIBUTE):
+            self.unreplicated[method.path] = method
+        elif method.takes_stream or is_streaming_command:
+            self.refused_paths.append(method.path)
+            if is_implemented:
+                self.unserved_paths.append(method.path)
+        elif is_implemented:
+            self.served[method.path] = method
+
+    def _files_for_terms(self, files: Iterable[Descriptor], retired: frozenset[str]) -> list[bytes]:
+        """Serializes the protos with only :attr:`methods`, and without the retired names."""
+        serialized = []
+        unknown_names = set(retired)
+        for file in files:
+            proto = FileDescriptorProto.FromString(file.serialized_pb)
+            for service in proto.service:
+                for method in reversed(file.services_by_name[service.name].methods):
+                    if _path_of(method) not in self.methods:
+                        del service.method[method.index]
+            unknown_names -= retire(proto, proto.package, retired)
+            serialized.append(proto.SerializeToString())
+        if unknown_names:
             raise TypeError(
                 "retired_names must list the full names of unary methods, fields and enum values that the class still "
-                f"has, such as bank.Account.note. Remove or correct {min(retired)!r}"
+                f"has, such as bank.Account.note. Remove or correct {min(unknown_names)!r}"
             )
-
-    def _as_agreed(self, file: Descriptor, retired: set[str]) -> bytes:
-        proto = FileDescriptorProto.FromString(file.serialized_pb)
-        for service in proto.service:
-            for method in reversed(file.services_by_name[service.name].methods):
-                if _path_of(method) not in self.methods:
-                    del service.method[method.index]
-        retire(proto, proto.package, retired)
-        return proto.SerializeToString()
+        return serialized
 
     def maps_in_commands(self) -> set[str]:
         """Returns the full names of the map fields that the request of a command can contain, at any depth."""
-        messages = _with_inner(each.request_type for each in self.methods.values() if not each.is_query)
+        request_types = [method.request_type for method in self.methods.values() if not method.is_query]
+        messages = _reachable_messages(request_types)
         return {field.full_name for message in messages for field in message.fields if is_map(field)}
 
     def dropped_extensions(self) -> list[str]:
         """Returns the loaded extensions that the terms lack. Adding them would change the results of old logs."""
-        messages = _with_inner(
-            kind for each in self.methods.values() for kind in (each.request_type, each.response_type)
-        )
-        fields = (field for each in messages for field in each.file.pool.FindAllExtensions(each))
-        return sorted(field.full_name for field in fields if field.file.name not in self.file_names)
+        request_types = [method.request_type for method in self.methods.values()]
+        response_types = [method.response_type for method in self.methods.values()]
+        dropped = []
+        for message in _reachable_messages(request_types + response_types):
+            extensions = message.file.pool.FindAllExtensions(message)
+            dropped += [each.full_name for each in extensions if each.file.name not in self.file_names]
+        return sorted(dropped)
 
 
 schema_of = cache(ServiceSchema)
 
 
 def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
+    """Returns the message types of the fields of these messages."""
     return {field.message_type for message in messages for field in message.fields if field.message_type}
 
 
-def _with_inner(message_types: Iterable[Any]) -> set[Descriptor]:
-    messages = {each.DESCRIPTOR for each in message_types}
-    while inner := inner_messages(messages) - messages:
-        messages |= inner
+def _reachable_messages(message_types: Iterable[Any]) -> set[Descriptor]:
+    """Returns the descriptors of these classes, and of all messages in them, at any depth."""
+    messages: set[Descriptor] = set()
+    new_messages = {each.DESCRIPTOR for each in message_types}
+    while new_messages:
+        messages |= new_messages
+        new_messages = inner_messages(new_messages) - messages
     return messages
 
 
@@ -189,6 +239,7 @@ def is_map(field: Descriptor) -> bool:
 
 
 def _is_generated_servicer(cls: type) -> bool:
+    """Whether the module of a class defines the function that registers it, as generated code does."""
     return getattr(_registration_of(cls), "__module__", None) == cls.__module__
 
 
@@ -205,11 +256,17 @@ def _service_of(servicer: type) -> Descriptor:
     _registration_of(servicer)(servicer, server)
     with suppress(ImportError):  # x_pb2_grpc does not import x_pb2 if all messages are in other files
         import_module(servicer.__module__.removesuffix("_grpc"))
+    name = handlers[0].service_name()
     try:
-        return descriptor_pool.Default().FindServiceByName(name := handlers[0].service_name())
+        return descriptor_pool.Default().FindServiceByName(name)
     except KeyError:
         raise TypeError(f"first import the _pb2 module that defines {name}. {NO_PROTO_PLUS}") from None
 
 
 def _path_of(method: Descriptor) -> str:
     return f"/{method.containing_service.full_name}/{method.name}"
+
+
+def _full_name_of(path: str) -> str:
+    """Turns ``/bank.Bank/Transfer`` into ``bank.Bank.Transfer``. A full name stays as it is."""
+    return path.strip("/").replace("/", ".")

@@ -6,6 +6,8 @@ from paxos_rsm.servicer.messages import calls
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import RpcMethod
 
+PATH_LENGTH_AT = 2
+"""Offset of the length of the path in most calls. They begin with a 2-byte tag, a 1-byte length and the path."""
 SUCCEEDED = calls.success(b"")[:-1]
 """The tag with which the result of a successful unary call begins."""
 SENT_AGAIN = (calls.NOT_A_QUERY, calls.NOT_IN_SESSIONS.encode())
@@ -18,32 +20,44 @@ class MethodCounts:
     def __init__(self, methods: Mapping[str, RpcMethod]) -> None:
         self.methods = methods
         """The served methods, by path. Other paths are ignored, so that a caller cannot create labels of metrics."""
-        self._by_field = {calls.encode_call(path, b""): method for path, method in methods.items()}
+        self._by_prefix = {calls.encode_call(path, b""): method for path, method in methods.items()}
+        """The same methods, by the bytes with which their calls usually begin."""
 
     def method_of(self, call: bytes) -> RpcMethod | None:
-        """Returns the called method. Most calls begin with their path: a 2-byte tag, a 1-byte length and the text."""
-        method = self._by_field.get(call[: 3 + call[2]]) if len(call) > 2 else None
-        return method or self.methods.get(calls.decode_call(call).path)
+        """Returns the called method, if it is served. Only an unusual call is decoded for that."""
+        if len(call) > PATH_LENGTH_AT:
+            path_end = PATH_LENGTH_AT + 1 + call[PATH_LENGTH_AT]
+            method = self._by_prefix.get(call[:path_end])
+            if method is not None:
+                return method
+        return self.methods.get(calls.decode_call(call).path)
 
-    def add(self, method: RpcMethod | None, result: bytes, seconds: float, *, is_first: bool = True) -> None:
-        """Counts an answered call. A stream counts as started at its first page, and as ended at its last."""
-        if method is None:
-            return
-        method.started += is_first
-        if result.startswith(SUCCEEDED):  # saves decoding the response
-            method.seconds.add(seconds)
-        elif not (outcome := calls.decode_result(result)).next_query:
-            method.seconds.add(seconds)
-            if outcome.code:
-                method.failed[StatusCode(outcome.code)] += 1
+    def add(self, method: RpcMethod | None, result: bytes, seconds: float) -> None:
+        """Counts an answered command."""
+        if method is not None:
+            method.started += 1
+            _count_end(method, result, seconds)
 
     def add_query(self, request: bytes, result: bytes, seconds: float) -> None:
-        """Counts an answered query, unless a ServiceChannel sends the same call again after this result."""
+        """Counts an answered query. A stream counts as started at its first page, and as ended at its last."""
         method = self.method_of(request)
-        if method is not None and result != calls.NO_ANSWER and not result.endswith(SENT_AGAIN):
-            self.add(
-                method,
-                result,
-                seconds,
-                is_first=not (method.gives_stream and calls.decode_call(request).seen),
-            )
+        is_sent_again = result == calls.NO_ANSWER or result.endswith(SENT_AGAIN)
+        if method is None or is_sent_again:
+            return
+        is_later_page = method.gives_stream and bool(calls.decode_call(request).seen)
+        if not is_later_page:
+            method.started += 1
+        _count_end(method, result, seconds)
+
+
+def _count_end(method: RpcMethod, result: bytes, seconds: float) -> None:
+    """Counts the latency and the status of a call, unless its stream has another page."""
+    if result.startswith(SUCCEEDED):  # saves decoding the response
+        method.seconds.add(seconds)
+        return
+    outcome = calls.decode_result(result)
+    if outcome.next_query:
+        return
+    method.seconds.add(seconds)
+    if outcome.code:
+        method.failed[StatusCode(outcome.code)] += 1

@@ -79,7 +79,7 @@ NOT_FROM_OUTSIDE = {
     "servicer.callers.channel:ForwardedCall._receive": "parses responses that the server has encoded, as a stub does",
     "servicer.messages.compatibility:_requires_utf8": "parses a constant",
     "servicer.unreplicated.run:_parsed": "only calls protobuf, and refuses the call after any decoding error",
-    "servicer.messages.schema:ServiceSchema._as_agreed": "reads the descriptors of imported modules",
+    "servicer.messages.schema:ServiceSchema._files_for_terms": "reads the descriptors of imported modules",
     "servicer.machine.terms:Terms.__init__": "reads what a member has logged; an error stops the server",
     "api.admin.reflection:_v1alpha_pool": "reads our own descriptors",
     "objects.hosting.contained:_receive": "reads its own child, over a private socket pair",
