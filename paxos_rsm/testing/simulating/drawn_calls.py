@@ -19,18 +19,42 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.methods import Method, Outcome
 from paxos_rsm.objects.replicated import NotInFolder
 
-EXPECTED = NotInFolder.__name__.encode()
-"""An error of correct classes, because a simulation has only one object."""
-LIMITS = ("gt", "ge", "lt", "le")
+NOT_IN_FOLDER = NotInFolder.__name__.encode()
+"""A correct class may raise this error too, because a simulation has only one object."""
+BOUND_NAMES = ("gt", "ge", "lt", "le")
+"""The attributes of a constraint that bound a number. Each is also a function in ``operator``."""
 ITEMS_MAX = 3
+"""Maximum number of items in a collection."""
 DEPTH_MAX = 4
-"""Depth at which optional parts are left out, because a type may contain itself."""
-NAMES = ("a", "b", "c", "", "ä", "a longer text")
-"""Few texts, so that calls often have equal arguments."""
+"""Depth from which optional parts are left out, because a type may contain itself."""
+INTEGER_LOW = -5
+"""The lowest integer that is drawn if there is no lower bound."""
+INTEGER_SPAN = 10
+"""The distance from the lowest integer to the highest if there is no upper bound."""
+FLOATS = (0.0, 1.0, -2.5, 60.0, 1e300)
+TEXTS = ("a", "b", "c", "", "ä", "a longer text")
+"""There are few texts, so that calls often have equal arguments."""
+
+SCALAR_DRAWS: Mapping[str, Callable[[Random], Any]] = {
+    "NoneType": lambda rnd: None,
+    "bool": lambda rnd: rnd.random() < 0.5,
+    **dict.fromkeys(["str", "PurePath", "SecretStr"], lambda rnd: rnd.choice(TEXTS)),
+    **dict.fromkeys(["bytes", "bytearray", "SecretBytes"], lambda rnd: rnd.choice(TEXTS).encode()),
+    **dict.fromkeys(["IPv4Address", "IPv4Network"], lambda rnd: f"127.0.0.{rnd.randint(1, 3)}"),
+    **dict.fromkeys(["IPv6Address", "IPv6Network"], lambda rnd: f"::{rnd.randint(1, 3)}"),
+    "AnyUrl": lambda rnd: f"http://localhost/{rnd.randint(1, 3)}",
+    "UUID": lambda rnd: uuid.UUID(int=rnd.randint(0, 3)),
+    "Decimal": lambda rnd: decimal.Decimal(rnd.randint(-500, 500)) / 100,
+    "datetime": lambda rnd: datetime.datetime(2026, 1, rnd.randint(1, 3), tzinfo=datetime.UTC),
+    "date": lambda rnd: datetime.date(2026, 1, rnd.randint(1, 3)),
+    "time": lambda rnd: datetime.time(rnd.randint(0, 23)),
+    "timedelta": lambda rnd: datetime.timedelta(seconds=rnd.randint(0, 60)),
+}
+"""How to draw each remaining type, by the name of its class or of a base class."""
 
 
 class DrawnCalls:
-    """A workload that calls all commands and queries of a class with random arguments."""
+    """A CommandWorkload that calls all commands and queries of a replicated class with random arguments."""
 
     def __init__(self, cls: type[Replicated]) -> None:
         self._definition = definition_of(cls)
@@ -43,24 +67,28 @@ class DrawnCalls:
             raise TypeError(f"{cls.__name__} has no command; declare a method with @command")
 
     def command(self, rnd: Random, _client: int, _number: int) -> bytes:
-        return _call(rnd, rnd.choice(self._commands))
+        return _draw_call(rnd, rnd.choice(self._commands))
 
     def query(self, rnd: Random) -> bytes:
-        return _call(rnd, rnd.choice(self._queries)) if self._queries else b""
+        if not self._queries:
+            return b""
+        return _draw_call(rnd, rnd.choice(self._queries))
 
     def answered(self, command: bytes, answer: bytes) -> None:
-        """Raises AssertionError if a method has raised an exception that it does not declare, or has a wrong result."""
-        if answer[0] == Outcome.FAILED and EXPECTED not in answer:
+        """Raises if the method has raised an exception that it does not declare, or has returned the wrong type."""
+        outcome = answer[0]
+        if outcome == Outcome.FAILED and NOT_IN_FOLDER not in answer:
             raise AssertionError(answer[1:].decode())
-        if answer[0] == Outcome.RETURNED:
-            self._definition.calls[command.partition(b"\0")[0]].result(answer)
+        if outcome == Outcome.RETURNED:
+            method_name = command.partition(b"\0")[0]
+            self._definition.calls[method_name].result(answer)  # decoding the result checks its type
 
     def queried(self, request: bytes, answer: bytes) -> None:
         if request:
             self.answered(request, answer)
 
 
-def _call(rnd: Random, method: Method) -> bytes:
+def _draw_call(rnd: Random, method: Method) -> bytes:
     """Returns an encoded call of a method with random arguments."""
     values = {name: _draw(rnd, node, 0) for name, node in method.binding.nodes.items()}
     return method.call(*method.binding.spread(values))
@@ -69,68 +97,86 @@ def _call(rnd: Random, method: Method) -> bytes:
 def _draw(rnd: Random, node: TypeNode, depth: int, constraints: Sequence[Any] = ()) -> Any:
     """Draws a value of a type. ``depth`` limits recursive types, and ``constraints`` are those of a model's field."""
     parts = list(node.parts.values())
-
-    def some(item: TypeNode) -> list[Any]:
-        count = rnd.randint(0, ITEMS_MAX) if depth < DEPTH_MAX else 0
-        return [_draw(rnd, item, depth + 1) for _ in range(count)]
-
     match node:
         case AnyNode():
-            return rnd.choice(NAMES)
+            return rnd.choice(TEXTS)
         case LiteralNode():
             return rnd.choice(list(node.values or ()))
         case EnumNode():
             return rnd.choice(list(node.cls))
+        case UnionNode() if depth >= DEPTH_MAX and "NoneType" in node.parts:
+            return None
         case UnionNode():
-            if depth >= DEPTH_MAX and "NoneType" in node.parts:
-                return None
             return _draw(rnd, rnd.choice(parts), depth + 1, constraints)
         case ElementsNode():
-            return node.classes[0](some(parts[0]))
+            collection = node.classes[0]
+            return collection(_draw_items(rnd, parts[0], depth))
         case TupleNode():
             return tuple(_draw(rnd, item, depth + 1) for item in parts)
         case DictNode():
-            return {each: _draw(rnd, parts[1], depth + 1) for each in some(parts[0])}
+            keys = _draw_items(rnd, parts[0], depth)
+            return {key: _draw(rnd, parts[1], depth + 1) for key in keys}
         case RecordNode():
-            limits = {name: constraints_of(field) for name, field in pydantic_fields(node.cls).items()}
-            fields = node.parts.items()
-            return node.constructed(
-                {name: _draw(rnd, each, depth + 1, limits.get(name, ())) for name, each in fields}
-            )
+            return _draw_record(rnd, node, depth)
+        case _:
+            return _draw_scalar(rnd, node, constraints)
+
+
+def _draw_items(rnd: Random, item: TypeNode, depth: int) -> list[Any]:
+    if depth >= DEPTH_MAX:
+        return []
+    count = rnd.randint(0, ITEMS_MAX)
+    return [_draw(rnd, item, depth + 1) for _ in range(count)]
+
+
+def _draw_record(rnd: Random, node: RecordNode, depth: int) -> Any:
+    constraints = {name: constraints_of(field) for name, field in pydantic_fields(node.cls).items()}
+    values = {}
+    for name, part in node.parts.items():
+        values[name] = _draw(rnd, part, depth + 1, constraints.get(name, ()))
+    return node.constructed(values)
+
+
+def _draw_scalar(rnd: Random, node: TypeNode, constraints: Sequence[Any]) -> Any:
     if issubclass(node.cls, int | float) and node.cls is not bool:
-        return _number(rnd, node.cls, [*node.limits, *constraints])
+        bounds = _bounds_of([*node.limits, *constraints])
+        draw_number = _draw_integer if issubclass(node.cls, int) else _draw_float
+        return node.cls(draw_number(rnd, bounds))
     for cls in node.cls.__mro__:
-        if cls.__name__ in SIMPLE:
-            return node.converted(SIMPLE[cls.__name__](rnd))
+        if cls.__name__ in SCALAR_DRAWS:
+            return node.converted(SCALAR_DRAWS[cls.__name__](rnd))
     raise TypeError(f"no values can be drawn for {node.name}; give simulate a workload")
 
 
-def _number(rnd: Random, cls: Any, constraints: Sequence[Any]) -> Any:
-    """Draws a number within its bounds. An integer without any is from -5 to 5."""
-    pairs = [(name, getattr(each, name, None)) for each in constraints for name in LIMITS]
-    bounds: dict[str, Any] = {name: bound for name, bound in pairs if bound is not None}
-    if issubclass(cls, int):
-        low = bounds.get("ge", bounds.get("gt", -6) + 1)
-        return cls(rnd.randint(low, max(low, bounds.get("le", bounds.get("lt", low + 11) - 1))))
-    candidates = [0.0, 1.0, -2.5, 60.0, 1e300, *bounds.values()]
+def _bounds_of(constraints: Sequence[Any]) -> dict[str, Any]:
+    """Returns the bounds by name, as in ``{"ge": 0}``. Of two bounds with one name, the later one counts."""
+    bounds = {}
+    for constraint in constraints:
+        for name in BOUND_NAMES:
+            bound = getattr(constraint, name, None)
+            if bound is not None:
+                bounds[name] = bound
+    return bounds
+
+
+def _draw_integer(rnd: Random, bounds: Mapping[str, Any]) -> int:
+    low = INTEGER_LOW
+    if "ge" in bounds:
+        low = bounds["ge"]
+    elif "gt" in bounds:
+        low = bounds["gt"] + 1
+    high = low + INTEGER_SPAN
+    if "le" in bounds:
+        high = bounds["le"]
+    elif "lt" in bounds:
+        high = bounds["lt"] - 1
+    return rnd.randint(low, max(low, high))
+
+
+def _draw_float(rnd: Random, bounds: Mapping[str, Any]) -> float:
+    """Draws one of the usual floats, or one of the bounds, that satisfies all bounds."""
+    candidates: list[float] = [*FLOATS, *bounds.values()]
     for name, bound in bounds.items():
-        candidates = [each for each in candidates if getattr(operator, name)(each, bound)]
-    return cls(rnd.choice(candidates))
-
-
-SIMPLE: Mapping[str, Callable[[Random], Any]] = {
-    "NoneType": lambda rnd: None,
-    "bool": lambda rnd: rnd.random() < 0.5,
-    **dict.fromkeys(["str", "PurePath", "SecretStr"], lambda rnd: rnd.choice(NAMES)),
-    **dict.fromkeys(["bytes", "bytearray", "SecretBytes"], lambda rnd: rnd.choice(NAMES).encode()),
-    **dict.fromkeys(["IPv4Address", "IPv4Network"], lambda rnd: f"127.0.0.{rnd.randint(1, 3)}"),
-    **dict.fromkeys(["IPv6Address", "IPv6Network"], lambda rnd: f"::{rnd.randint(1, 3)}"),
-    "AnyUrl": lambda rnd: f"http://localhost/{rnd.randint(1, 3)}",
-    "UUID": lambda rnd: uuid.UUID(int=rnd.randint(0, 3)),
-    "Decimal": lambda rnd: decimal.Decimal(rnd.randint(-500, 500)) / 100,
-    "datetime": lambda rnd: datetime.datetime(2026, 1, rnd.randint(1, 3), tzinfo=datetime.UTC),
-    "date": lambda rnd: datetime.date(2026, 1, rnd.randint(1, 3)),
-    "time": lambda rnd: datetime.time(rnd.randint(0, 23)),
-    "timedelta": lambda rnd: datetime.timedelta(seconds=rnd.randint(0, 60)),
-}
-"""By the name of a class or of one of its bases."""
+        satisfies = getattr(operator, name)
+        candidates = [each for each in candidates if satisfies(each, bound)]
+    return rnd.choice(candidates)

@@ -1,1 +1,5 @@
-"""Runs a service in the process of a test."""
+"""``ServiceTester``, which runs a service in the process of a test.
+
+A stub calls ``channel``. Commands and queries go on to ``instances``, which ``comparison`` checks after each call. A
+method with ``@not_replicated`` runs through ``link``. ``service_tester`` has the public class.
+"""

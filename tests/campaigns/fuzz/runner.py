@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from paxos_rsm.core.paxos.types import join_frames, split_frames
-from paxos_rsm.testing.simulating.contract import fewest
+from paxos_rsm.testing.simulating.contract.shrinking import fewest
 from tests.campaigns.fuzz.mutate import blown, edit_fields, mutated
 from tests.campaigns.fuzz.target import Answered, Broken, judge, judge_real
 

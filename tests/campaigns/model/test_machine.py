@@ -31,7 +31,7 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
 )
 from paxos_rsm.machines.kv.validation import is_read_only
-from paxos_rsm.testing.simulating.contract import fewest
+from paxos_rsm.testing.simulating.contract.shrinking import fewest
 from tests.campaigns.model import commands
 from tests.campaigns.model.commands import DISTANCES, LEASE_IDS, placed
 from tests.support.forms import short_or_long

@@ -11,7 +11,7 @@ from google.protobuf.json_format import MessageToDict
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.servicer.messages.calls import decode_call, decode_result, encode_call, response_of
-from paxos_rsm.testing.servicers import DrawnRequests
+from paxos_rsm.testing.simulating.drawn_requests import DrawnRequests
 from tests.support.forms import short_or_long
 from tests.support.protos import release
 from tests.support.till import AT, GET, Till, add, call_of, notice_of, noticed, outcome, restored

@@ -5,8 +5,12 @@ from random import Random
 import pytest
 
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.breach import ADVICE, Breach, short
-from paxos_rsm.testing.simulating.contract import Case, Contract, LoggedCommand, bad_input, fewest
+from paxos_rsm.testing.breach import ADVICE, Breach
+from paxos_rsm.testing.simulating.contract.bad_input import bad_input
+from paxos_rsm.testing.simulating.contract.case import Case, LoggedCommand
+from paxos_rsm.testing.simulating.contract.contract import Contract
+from paxos_rsm.testing.simulating.contract.shrinking import fewest
+from paxos_rsm.testing.value_text import short
 from tests.unit.testing import broken_machines as broken
 
 DRAWN = 120

@@ -9,18 +9,11 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.another_day import OFFSET_S
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.simulating.contract import LoggedCommand
-from paxos_rsm.testing.simulating.hash_seeds import (
-    ExecutedCommands,
-    OtherProcess,
-    Reference,
-    Replay,
-    command_from_json,
-    find_cause,
-    first_difference,
-    run_processes,
-    workers,
-)
+from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.hash_seeds.answers import first_difference
+from paxos_rsm.testing.simulating.hash_seeds.job import ExecutedCommands, Replay, command_from_json
+from paxos_rsm.testing.simulating.hash_seeds.processes import OtherProcess, find_cause, run_processes, workers
+from paxos_rsm.testing.simulating.hash_seeds.reference import Reference
 from tests.unit.testing import broken_machines as broken
 
 

@@ -10,8 +10,9 @@ from examples.work_queue import WorkQueue
 from paxos_rsm.machines.base import Position, SimpleMachine, Timer
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.breach import Breach
-from paxos_rsm.testing.simulating.contract import Case, Contract, LoggedCommand
-from paxos_rsm.testing.simulating.hash_seeds import answers_of
+from paxos_rsm.testing.simulating.contract.case import Case, LoggedCommand
+from paxos_rsm.testing.simulating.contract.contract import Contract
+from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of
 
 
 def draw(rnd):

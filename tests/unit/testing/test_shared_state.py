@@ -1,7 +1,7 @@
 """Finds state that all machines of a process share."""
 
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.simulating.shared_state import changed_values, shared_values
+from paxos_rsm.testing.simulating.contract.shared_state import changed_values, shared_values
 from tests.unit.testing import broken_machines as broken
 
 AT = Position(1, 0)

@@ -11,8 +11,9 @@ from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.breach import Breach
-from paxos_rsm.testing.simulating.contract import LoggedCommand
-from paxos_rsm.testing.simulating.simulated_machine import Subject, maker_of
+from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.simulated_machine import Subject
+from paxos_rsm.testing.simulating.workloads import maker_of
 from tests.unit.testing import broken_machines as broken
 
 AT = Position(2, 0)

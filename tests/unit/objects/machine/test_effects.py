@@ -30,7 +30,7 @@ from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.lookalikes import LikeDeque, _LikeSequence
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.breach import Breach
-from paxos_rsm.testing.simulating.contract import EffectCheck
+from paxos_rsm.testing.simulating.contract.effect_check import EffectCheck
 from tests.support.raised import raised
 from tests.unit.objects import record_programs
 from tests.unit.objects.machine import twins

@@ -1,0 +1,29 @@
+"""Adjusts the warnings and log records that a service causes under ``simulate`` and ``ServiceTester``."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from paxos_rsm.servicer.machine.dispatch import log
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.messages.calls import NO_STREAMS
+from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.util.determinism import warn
+
+
+def warn_of_unserved(machine: ServiceMachine) -> None:
+    """Warns if the service has methods that a real member would not serve."""
+    paths = schema_of(type(machine)).unserved_paths
+    names = ", ".join(path.removeprefix("/") for path in paths)
+    if names:
+        warn(f"members will not serve {names}: {NO_STREAMS}", UserWarning)
+
+
+@contextmanager
+def without_tracebacks() -> Iterator[None]:
+    """Keeps services from logging the exceptions of their methods."""
+    was_disabled = log.disabled
+    log.disabled = True
+    try:
+        yield
+    finally:
+        log.disabled = was_disabled

@@ -1,0 +1,63 @@
+"""Checks the optional interfaces of a raw state machine: timers, waiting queries and the running digest."""
+
+from paxos_rsm.machines.base import Position
+from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.contract.expiry import compare_digests, expire, expire_all
+from paxos_rsm.testing.simulating.contract.guarded import Guarded, describe_raise
+from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn
+from paxos_rsm.testing.simulating.contract.trial import Trial
+
+CHECKED_INTERFACES = frozenset({"timed", "checked", "observable"})
+"""A machine needs this check only if it has one of these interfaces."""
+WAITING_MAX = 8
+"""Maximum number of queries that are repeated after each change."""
+RAISED_ADVICE = "like apply, the optional methods must not raise, even for an outdated or repeated timeout"
+
+
+class OptionalInterfacesCheck:
+    """Two machines apply every command and timeout, and must agree although only one of them restores snapshots.
+
+    A third, spare machine falls behind. At each probe point, it restores a snapshot of the original machine and takes
+    the place of the restored one. Then time passes.
+    """
+
+    def __init__(self, trial: Trial) -> None:
+        self._trial = trial
+        queries = trial.random.sample(trial.queries, min(len(trial.queries), WAITING_MAX))
+        self._original = MemberStandIn(trial.factory.create().machine, queries)
+        self._restored = MemberStandIn(trial.factory.create().machine, queries)
+        self._spare = MemberStandIn(trial.factory.create().machine, queries)
+
+    def run(self) -> None:
+        at = Position(0, 0)
+        try:
+            self._start(at)
+            for index, command in enumerate(self._trial.commands):
+                at = command.at
+                if index in self._trial.probe_points:
+                    self._restore_and_let_time_pass(at)
+                self._apply(command)
+            self._spare.restore_from(self._original, at)
+            expire_all((self._original, self._restored, self._spare), at)
+        except Breach:
+            raise
+        except Exception as error:
+            detail = f"as time passed, the machine {describe_raise(error)}"
+            raise Breach("apply raised", detail, at, RAISED_ADVICE) from error
+
+    def _start(self, at: Position) -> None:
+        for member in (self._original, self._restored, self._spare):
+            member.time_out(stopped=(), timeouts=(), at=at)
+
+    def _restore_and_let_time_pass(self, at: Position) -> None:
+        self._spare.restore_from(self._original, at)
+        self._restored, self._spare = self._spare, self._restored
+        members = (self._original, self._restored)
+        expire(members, at, self._trial.random)
+        compare_digests(members, at)
+
+    def _apply(self, command: LoggedCommand) -> None:
+        for member in (self._original, self._restored):
+            Guarded(member.machine).apply(command)
+            member.observe(command.at)

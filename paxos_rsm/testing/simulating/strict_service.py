@@ -1,0 +1,35 @@
+"""Makes a service fail at the mistakes that a member tolerates. ``allow_exceptions=True`` turns this off."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from google.protobuf.message import Message
+
+from paxos_rsm.servicer.machine.context import ServiceContext
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.messages.schema import schema_of
+
+
+def make_strict(machine: ServiceMachine) -> None:
+    """Lets every exception of a method escape, and raises one if a method aborts after it has changed the state."""
+    machine.fatal_errors = (Exception,)
+    for each in schema_of(type(machine)).methods.values():
+        method = getattr(machine, each.name)
+        setattr(machine, each.name, partial(_call_strictly, machine, each.name, method))
+
+
+def _call_strictly(
+    machine: ServiceMachine,
+    name: str,
+    method: Callable[..., Any],
+    request: Message,
+    context: ServiceContext | None,
+) -> Any:
+    """Calls a method of the service. ``context`` may be None if another of its methods is the caller."""
+    digest_before = machine.digest()
+    try:
+        return method(request, context)
+    finally:
+        if context and context.status and machine.digest() != digest_before:
+            raise RuntimeError(f"{name} changed the state, and then aborted")

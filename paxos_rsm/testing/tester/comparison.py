@@ -1,0 +1,160 @@
+"""Compares the instances of a service after each call, and explains how they differ."""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.testing.service_output import without_tracebacks
+from paxos_rsm.testing.suspects import lines_outside_commands
+from paxos_rsm.testing.value_text import short_pair
+from paxos_rsm.util.determinism import CommandWatcher
+from paxos_rsm.util.running import run_as
+from paxos_rsm.util.states.compare import first_differences
+from paxos_rsm.util.states.outline import TooLarge, state_of
+
+__tracebackhide__ = True  # pytest: show the line of the test, because the error is in the service
+
+T = TypeVar("T")
+
+DIFFERS = "two instances differ: the code is not deterministic, or instances share state, such as a mock"
+RELOADED = (
+    "a reloaded instance differs: dump and load lose something, instances share a class attribute, or equal states "
+    "give different dumps, as with pickle"
+)
+TOUCHED = (
+    "the dump of tester.machine has changed between two calls. The cause is a thread, a clock in dump (as in gzip), "
+    "or the test. A test must prepare the state with calls, or in the function that creates the service"
+)
+UNSTEADY = "dump gives different bytes for one state. The cause is a thread, or a clock in dump (as in gzip)"
+MORE_LINES = (
+    "To see such lines of later calls too, use ServiceTester(..., compare=False) until you have fixed them"
+)
+VALUES_MAX = 200_000
+"""Maximum number of values in a state whose differing attributes an error names."""
+QUERY_REPEATS = 12
+"""A query may be random. So instances count as different only if each repeats its answer this many times."""
+SHOWN_BYTES = 40
+"""Bytes to show on each side of the first difference between two dumps."""
+
+
+class InstanceComparison:
+    """Keeps two more instances in step with the first one, as the other members of a cluster would be.
+
+    ``second`` runs the same commands as the first instance, which exposes code that is not deterministic. The reloaded
+    instance runs them too, and is then replaced by a new one that loads its dump. That exposes state which the dump
+    loses. Between two calls, all three have the digest that was recorded after the latest command.
+    """
+
+    def __init__(
+        self, make: Callable[[], ServiceMachine], instances: Sequence[ServiceMachine], watcher: CommandWatcher
+    ) -> None:
+        """Takes three new instances. ``watcher`` has the suspect lines that an error lists."""
+        self._make = make
+        self._first, self.second, self._reloaded = instances
+        self._watcher = watcher
+        self._digest = self._first.digest()
+
+    def check_untouched(self) -> None:
+        """Raises AssertionError if the first instance has changed since the latest command."""
+        if self._first.digest() != self._digest:
+            raise self._explain(TOUCHED, self.second, self._first)
+
+    # ---- commands --------------------------------------------------------------------------------------------
+
+    def check_command(
+        self, label: str, apply: Callable[[ServiceMachine], bytes], command: bytes, expected: bytes
+    ) -> None:
+        """Repeats a slot that the first instance has answered with ``expected``. Raises AssertionError."""
+        with without_tracebacks():  # the first instance has already logged any exception
+            second_result = apply(self.second)
+            reloaded_result = apply(self._reloaded)
+        self._reload()
+        self._digest = self._first.digest()
+        others = ((self.second, second_result, DIFFERS), (self._reloaded, reloaded_result, RELOADED))
+        for other, result, cause in others:
+            if result != expected:
+                responses = _response_lines(expected, result, command)
+                raise self._explain(f"after {label}, {cause}", self._first, other, responses)
+            if other.digest() != self._digest:
+                raise self._explain_digests(label, other, cause)
+
+    def _reload(self) -> None:
+        new = self._make()
+        new.restore(self._reloaded.snapshot())
+        self._reloaded = new
+
+    def _explain_digests(self, label: str, other: ServiceMachine, cause: str) -> AssertionError:
+        first_dump = _dump_of(self._first)
+        other_dump = _dump_of(other)
+        if first_dump != other_dump:
+            dumps = _dump_lines(first_dump, other_dump)
+            return self._explain(f"after {label}, {cause}", self._first, other, dumps)
+        if self._first.digest() != self._digest:
+            return self._explain(f"after {label}, {UNSTEADY}", self._first, other)
+        # The class has its own digest, which covers something that the dump omits.
+        return self._explain(f"after {label}, {cause}", self._first, other)
+
+    # ---- queries ---------------------------------------------------------------------------------------------
+
+    def query_error(
+        self, label: str, read: Callable[[ServiceMachine], T], request: bytes, expected: T
+    ) -> AssertionError | None:
+        """Repeats a read that ``second`` has answered with ``expected``. Returns the error, if there is one."""
+        result = read(self._reloaded)
+        if self._reloaded.digest() != self._digest:
+            headline = f"{label} has changed the state, which only commands may do"
+            return self._explain(headline, self._first, self.second)
+        if result == expected:
+            return None
+        with without_tracebacks():
+            for _ in range(QUERY_REPEATS):
+                repeated = (read(self.second), read(self._reloaded))
+                if repeated != (expected, result):
+                    return None
+            responses = _response_lines(expected, result, request)
+            return self._explain(f"in {label}, {RELOADED}", self.second, self._reloaded, responses)
+
+    # ---- errors ----------------------------------------------------------------------------------------------
+
+    def _explain(
+        self, headline: str, one: ServiceMachine, other: ServiceMachine, evidence: Sequence[str] = ()
+    ) -> AssertionError:
+        """Returns an error that also lists the attributes that differ, and the suspect lines.
+
+        Both only explain a failure. They never cause one, because a cache may differ without harm.
+        """
+        lines = [headline]
+        lines += [f"  {each}" for each in evidence]
+        with suppress(TooLarge):
+            differences = first_differences(state_of(one, VALUES_MAX), state_of(other, VALUES_MAX))
+            lines += [f"  attribute: {each}" for each in differences]
+        if self._watcher.findings:
+            lines += self._watcher.findings.values()
+            lines.append(MORE_LINES)
+        lines += lines_outside_commands(self._make, one)
+        return AssertionError("\n".join(lines))
+
+
+def _dump_of(machine: ServiceMachine) -> bytes:
+    """Calls ``dump`` as a member does, with the machine's time available to ``paxos_rsm.logged``."""
+    return run_as((machine, None), machine.dump)
+
+
+def _response_lines(one: object, other: object, request: bytes) -> list[str]:
+    return [f"response: {each}" for each in short_pair(one, other, request)]
+
+
+def _dump_lines(one: bytes, other: bytes) -> list[str]:
+    """Shows both dumps around their first difference."""
+    offset = _common_prefix_length(one, other)
+    start = max(0, offset - SHOWN_BYTES)
+    end = offset + SHOWN_BYTES
+    return [f"dump: {dump[start:end]!r}" for dump in (one, other)]
+
+
+def _common_prefix_length(one: bytes, other: bytes) -> int:
+    for offset, (byte, other_byte) in enumerate(zip(one, other, strict=False)):
+        if byte != other_byte:
+            return offset
+    return min(len(one), len(other))
