@@ -1,6 +1,6 @@
 """Checks a machine, a data directory and certificates without a server, for ``paxos-rsm doctor``.
 
-Figures are judged by the limits for running servers (``server/monitoring/problems.py``).
+Figures are judged by the limits for running servers (``server/monitoring/problems/``).
 """
 
 import os

@@ -1,0 +1,61 @@
+"""Facts that several checks read from the servers' reports.
+
+Every member has a report. If its server did not answer, the report's ``error`` says why.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.server.monitoring.reported_quorums import votes_needed
+
+OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
+"""Matches the error of a connection that failed because of a certificate's dates (wire/handshake.py)."""
+
+
+def answering_servers(servers: Iterable[pb.ServerOverview]) -> list[pb.ServerOverview]:
+    return [server for server in servers if not server.error]
+
+
+def has_certificate_error(server: pb.ServerOverview) -> bool:
+    """Whether the connection failed because a certificate is out of date. Such a server is running."""
+    return OUT_OF_DATE.search(server.error) is not None
+
+
+def lacks_state(server: pb.ServerOverview) -> bool:
+    """Whether the server needs a snapshot, because its log starts after the last slot that it has applied."""
+    return server.status.applied_slot < server.status.compacted_slot
+
+
+def is_forming(servers: Sequence[pb.ServerOverview]) -> bool:
+    """Whether every answering server waits for a new cluster to form, rather than for a snapshot or to join."""
+    answering = answering_servers(servers)
+    return bool(answering) and all(
+        server.status.role == "forming" and len(server.status.members) > 1 and not lacks_state(server)
+        for server in answering
+    )
+
+
+def voter_count(answering: Iterable[pb.ServerOverview]) -> int:
+    return max((server.voters for server in answering), default=0)
+
+
+def write_quorum(answering: Sequence[pb.ServerOverview]) -> int:
+    """Returns how many voters a write needs while there is a leader."""
+    statuses = [server.status for server in answering]
+    return votes_needed(statuses, voter_count(answering), has_leader=True)
+
+
+def latest_refusals(servers: Sequence[pb.ServerOverview]) -> dict[int, pb.RefusedServer]:
+    """Returns the latest refusal by member ID, unless a server has accepted that member since."""
+    refusals = [refusal for server in servers for refusal in server.refused]
+    oldest_first = sorted(refusals, key=lambda refusal: -refusal.age_ms)
+    latest = {refusal.member_id: refusal for refusal in oldest_first}
+    for server in servers:
+        refusal = latest.get(server.status.member_id)
+        if refusal is None or refusal.cause != pb.RefusedServer.CAUSE_IN_USE:
+            continue
+        # A restarted server is refused for a few seconds, while the streams of its earlier process are still open.
+        if server.error or server.status.boot_count == refusal.boot_count:
+            del latest[refusal.member_id]
+    return latest
