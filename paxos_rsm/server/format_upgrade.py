@@ -30,9 +30,9 @@ def upgrade_format_if_needed(
     directory: DataDirectory, store: KeyValueMachine, writes: Sequence[Write]
 ) -> None:
     """Runs on the log's thread. The store may also have the rule from a snapshot or a backup. Raises OSError."""
-    if directory.identity.format_version < UPGRADED_FORMAT_VERSION and (
-        _is_new_rule(store.rules) or any(map(_sets_new_rule, writes))
-    ):
+    if directory.identity.format_version >= UPGRADED_FORMAT_VERSION:
+        return
+    if _is_new_rule(store.rules) or any(map(_sets_new_rule, writes)):
         directory.change_identity(format_version=UPGRADED_FORMAT_VERSION)
 
 

@@ -24,10 +24,14 @@ def is_grpc_web(request: "HttpRequest") -> bool:
 
 
 class HttpCalls:
-    """The service port passes every request here, so no page or API that a server gains can appear on that port."""
+    """Checks the origin of an HTTP request, and passes it to a method of the user's service.
+
+    The service port sends every request here, so that it never exposes the server's other pages and APIs.
+    """
 
     def __init__(self, port: MachinePort, config: ServerConfig, own_urls: tuple[str, ...]) -> None:
-        self._port, self._is_enabled = port, config.enable_grpc_gateway
+        self._port = port
+        self._is_enabled = config.enable_grpc_gateway
         # `--cors '*'` is older than these calls. An upgrade must not open the methods to every page.
         self._admins = Origins(set(config.cors) - {"*"}, config.host_whitelist, own_urls)
         self._callers = CallerOrigins(config.service_cors, config.host_whitelist)

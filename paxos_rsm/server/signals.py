@@ -1,15 +1,17 @@
 """What signals mean to a server. SIGTERM and SIGINT end it (app.py).
 
-**SIGHUP.** A terminal that closes sends it, and so do `systemctl reload` and administrators. The first ends a server
-that was started in that terminal, unless `nohup` protects it. The others want a reload.
+**SIGHUP** ends a server whose terminal has closed, unless `nohup` protects it. Any other SIGHUP, such as that of
+`systemctl reload`, asks for a reload.
 
-**SIGUSR1** shows on stderr what the process is doing. The stack of the event loop comes at once, even if it is stuck,
-because ``faulthandler`` needs no Python code. When the event loop runs, the stacks of all threads follow, and the log
-gets a line for each location at which tasks wait. Not earlier, because to read the stack of a running thread may crash.
-If stderr is not a file, a thread passes the first stack on. It has to wait while C code keeps the interpreter lock.
+**SIGUSR1** shows on stderr what the process is doing, in two steps:
 
-When the process crashes, or systemd's watchdog ends it with SIGABRT, the stack of one thread comes, usually that of the
-event loop.
+1. ``faulthandler`` writes the stack of the event loop at once. It runs no Python code, so this works even if the loop
+   is stuck. If stderr is not a file, a thread copies the stack there, which waits while C code holds the GIL.
+2. When the event loop runs again, it writes the stacks of all threads, and logs each location at which tasks wait.
+   The signal handler cannot do this, because reading the stack of a running thread may crash.
+
+If the process crashes, or systemd's watchdog ends it with SIGABRT, ``faulthandler`` writes the stack of one thread,
+usually that of the event loop.
 """
 
 import asyncio
@@ -29,6 +31,7 @@ from typing import Any
 log = logging.getLogger(__name__)
 
 LINES_MAX = 100
+"""Maximum number of different stacks of tasks that are logged."""
 
 
 def on_hang_up(end: Callable[[], None], reload: Callable[[], None]) -> None:

@@ -27,10 +27,14 @@ def check_start(directory: DataDirectory, hosting: Hosting) -> None:
     if not has_entries(directory):
         return
     identity = directory.identity
-    kind, evidence = identity.machine_kind, ""
+    kind = identity.machine_kind
+    evidence = ""
     # With a snapshot, the record may come from a mistaken start that failed to load it.
-    if not kind and directory.snapshots.newest() is None and (name := recorded_raw_class(directory)):
-        kind, evidence = MachineKind.RAW, f". According to {directory.path}/{NAME}, that is {name}"
+    if not kind and directory.snapshots.newest() is None:
+        name = recorded_raw_class(directory)
+        if name:
+            kind = MachineKind.RAW
+            evidence = f". According to {directory.path}/{NAME}, that is {name}"
     if kind and kind != hosting.kind:
         raise ConfigError(
             f"the data directory {directory.path} belongs to {describe_kind(kind)}, but this server runs "
@@ -50,7 +54,8 @@ def check_rescue(directory: DataDirectory, hosting: Hosting) -> None:
     The module may differ: a program that embeds its server may have defined the class in ``__main__``. After a crash,
     the code must be unchanged too.
     """
-    recorded, name = recorded_raw_class(directory), type(hosting.machine).__name__
+    recorded = recorded_raw_class(directory)
+    name = type(hosting.machine).__name__
     is_recorded_raw = hosting.kind in RAW_KINDS and bool(recorded)
     if is_recorded_raw and recorded.rpartition(".")[2] != name:
         raise ConfigError(

@@ -23,7 +23,8 @@ def open_unchanged(path: Path) -> DataDirectory:
     """Opens and locks a data directory, and discards all writes. Raises the errors of :meth:`DataDirectory.open`."""
     files = DryFiles()
     check_owners(path, os.R_OK)
-    if (me := read_identity(files, str(path))) is None:
+    me = read_identity(files, str(path))
+    if me is None:
         raise DirectoryUnusable(f"{path} has no file `identity`. Give the --data-dir of a server, or a copy")
     return DataDirectory.open(
         path,
@@ -45,7 +46,8 @@ class StoredLog:
     def __init__(self, directory: DataDirectory) -> None:
         """Reads the saved states to check them. Raises ConfigError for the store or objects, and StorageError."""
         self.directory = directory
-        kind, recovered = directory.identity.machine_kind, directory.recovered
+        kind = directory.identity.machine_kind
+        recovered = directory.recovered
         # Releases up to 0.5.0 record only the class.
         if not (kind in RAW_KINDS if kind else recorded_raw_class(directory)):
             if not (recovered.slots or recovered.compacted_through):
@@ -82,7 +84,8 @@ class StoredLog:
         hosting = hosting_of(machine)
         if hosting.kind not in RAW_KINDS:
             raise ConfigError(f"--machine must name a raw state machine, and {hosting.name} is not one")
-        recorded, name = recorded_raw_class(self.directory), type(machine).__name__
+        recorded = recorded_raw_class(self.directory)
+        name = type(machine).__name__
         if recorded and recorded.rpartition(".")[2] != name:  # the module may have been __main__
             raise ConfigError(f"the state machine {recorded} wrote this log, but --machine names {name}")
         check_start(self.directory, hosting)

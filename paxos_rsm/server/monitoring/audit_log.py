@@ -31,6 +31,7 @@ from paxos_rsm.util.os.outputs import AppendedFile
 WAITING_MAX = 100_000
 """Maximum number of lines that wait for the disk."""
 BATCH_MAX = 1_000
+"""Maximum number of lines in one write."""
 CLOSE_S = 3.0
 """Seconds that a stopping server waits for the remaining lines."""
 
@@ -60,6 +61,11 @@ log = logging.getLogger(__name__)
 
 
 class AuditLog:
+    """Queues lines on the event loop, and writes them in a thread.
+
+    Every line is either written or counted as missing. Each counter has only one writer, so no lock is needed.
+    """
+
     def __init__(self, path: str, member: str, clock: Callable[[], float] = time.time) -> None:
         """Raises ConfigError if the file cannot be written."""
         self._path = with_home(path)

@@ -46,6 +46,8 @@ class _Sample(NamedTuple):
 
 
 class Busiest:
+    """Keeps samples of recent requests, the oldest first. Each one stands for :data:`EVERY` requests."""
+
     def __init__(
         self,
         client_of: Callable[[ServerCall], CallOrigin],
@@ -64,8 +66,10 @@ class Busiest:
 
     def take(self, commands: Sequence[bytes], call: ServerCall, *, is_write: bool) -> None:
         """Samples the encoded commands or queries that have just brought ``left`` down to zero or below."""
-        client, now = self._client_of(call), self._clock()
+        client = self._client_of(call)
+        now = self._clock()
         while self.left <= 0:
+            # Sample the command at which the count reached zero. `-left` commands follow it.
             key = _key_of(commands[self.left - 1]) if self._has_store else b""
             self._samples.append(_Sample(now, key, client, is_write))
             self.left += _next_gap()
@@ -76,7 +80,8 @@ class Busiest:
         for key, samples in self._largest(lambda sample: sample.key):
             clients = Counter(sample.client for sample in samples)
             client = clients.most_common(1)[0][0]
-            top_client, rates = pb.Client(**client._asdict()), self._rates(samples)
+            top_client = pb.Client(**client._asdict())
+            rates = self._rates(samples)
             keys.append(pb.BusyKey(key=key, client=top_client, more_clients=len(clients) - 1, **rates))
         return keys
 
@@ -105,7 +110,8 @@ class Busiest:
 
     def _largest(self, group_of: Callable[[_Sample], T]) -> list[tuple[T, list[_Sample]]]:
         """Groups the samples of the last minute, and returns the largest groups."""
-        samples, since = self._samples, self._clock() - MINUTE_S
+        samples = self._samples
+        since = self._clock() - MINUTE_S
         while samples and samples[0].at < since:
             samples.popleft()
         groups: dict[T, list[_Sample]] = defaultdict(list)
@@ -135,6 +141,7 @@ def _key_of(command: bytes) -> bytes:
     """Returns the key of a command or a query; of a transaction, the first key that it may change or read."""
     decoded: Any = decode_command(command)
     while isinstance(decoded, Txn):
-        decoded = next(iter((*decoded.success, *decoded.failure, *decoded.compare)), None)
+        parts = (*decoded.success, *decoded.failure, *decoded.compare)
+        decoded = parts[0] if parts else None
     key: bytes = getattr(decoded, "key", b"")
     return key[:KEY_BYTES_MAX]

@@ -54,8 +54,10 @@ class Tracing:
         self, method: str, traceparent: str, began_at: float, parts: Parts, code: StatusCode = StatusCode.OK
     ) -> None:
         """Makes the spans of a request that has just ended, within the span ``traceparent`` if it is not empty."""
-        api, tracer = self._api, self._tracer
-        now, now_ns = self._loop.time(), time.time_ns()
+        api = self._api
+        tracer = self._tracer
+        now = self._loop.time()
+        now_ns = time.time_ns()
 
         def at_ns(at: float) -> int:
             return now_ns - round((now - at) * 1e9)
@@ -73,7 +75,8 @@ class Tracing:
             span.set_attribute("rpc.grpc.status_code", int(code))
             if code is not StatusCode.OK:
                 span.set_status(api.StatusCode.ERROR, code.name)
-            within, at = api.set_span_in_context(span, self._no_context), began_at
+            within = api.set_span_in_context(span, self._no_context)
+            at = began_at
             for part, seconds in parts.items():
                 inner = tracer.start_span(part, within, start_time=at_ns(at))
                 at += seconds
