@@ -72,7 +72,7 @@ COPIES = (
     Mutant(
         name="mark-counts-as-a-vote",
         at="core.wal.segments:SegmentLog._continue_at",
-        old="self._durable_through - tail.ends_in_mark",
+        old="self._durable_through - tail.ends_in_sync_proof",
         new="self._durable_through",
         rule="rule 9",
         why="a copy that lacks one vote is accepted after many starts, because closing its log has added a record",

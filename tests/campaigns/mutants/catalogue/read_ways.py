@@ -63,8 +63,8 @@ READ_WAYS = (
     Mutant(
         name="promise-inside-a-lease",
         at="core.paxos.acceptor:Acceptor.prepare",
-        old="self.holds.forbid_promise_to(sender)",
-        new="self.holds.forbid_promise_to(sender) and False",
+        old="self.lease_promises.forbid_promise_to(sender)",
+        new="self.lease_promises.forbid_promise_to(sender) and False",
         rule="rule 8",
         why="an acceptor promises another proposer something while it holds for a leader",
     ),

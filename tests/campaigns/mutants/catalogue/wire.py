@@ -132,8 +132,8 @@ WIRE = (
     Mutant(
         name="json-integer-is-truncated",
         at="util.json_values:_integer",
-        old="(whole := int(number)) != number",
-        new="(whole := int(number)) > NUMBER_MAX",
+        old="whole != number",
+        new="whole > NUMBER_MAX",
         rule="a request runs with the value that it names",
         why="a fraction in an integer field is dropped",
         tests=("tests/unit/servicer/test_json_numbers.py::test_a_number_that_does_not_fit_is_refused",),
