@@ -1,4 +1,4 @@
-"""What signals mean to a server. SIGTERM and SIGINT end it (app.py).
+"""What signals mean to a server. SIGTERM and SIGINT end it (process.py).
 
 **SIGHUP** ends a server whose terminal has closed, unless `nohup` protects it. Any other SIGHUP, such as that of
 `systemctl reload`, asks for a reload.
