@@ -10,8 +10,10 @@ import pytest
 
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.server import tls_setup
-from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
+from paxos_rsm.server import certificate_watch
+from paxos_rsm.server.certificate_watch import watch_certificates
+from paxos_rsm.server.security_warnings import log_security
+from paxos_rsm.server.tls_setup import client_tls, peer_tls
 from paxos_rsm.util.tls.tls import Revoked, common_name
 from tests.stage import until
 from tests.support.certificates import EXPIRED_DAYS, Authority
@@ -160,7 +162,7 @@ def test_a_world_readable_key_logs_a_warning(authority, caplog, tmp_path):
 async def check_expiry(config, days, monkeypatch):
     """Checks the certificates when they expire in each of these numbers of ``days``. They are valid for two days."""
     times = [time.time() + (2 - each) * DAY_S for each in days]
-    monkeypatch.setattr(tls_setup, "POLL_S", 0)
+    monkeypatch.setattr(certificate_watch, "POLL_S", 0)
     with pytest.raises(IndexError):
         await watch_certificates(config, {}, lambda: times.pop(0))
 
@@ -199,7 +201,7 @@ async def test_an_expired_revocation_list_and_a_foreign_one_are_announced(author
     end = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=1)
     file, ends = str(Authority(tmp_path, "stranger").revoke(until=end, is_binary=True)), {}
     config = secure(authority, client_crl_file=file, trusted_ca_file=str(authority.file))
-    watching = asyncio.create_task(tls_setup.watch_revocation_lists(config, ends))
+    watching = asyncio.create_task(certificate_watch.watch_revocation_lists(config, ends))
     await until(lambda: ends)
     watching.cancel()
     assert ends == {file: end.timestamp()}
