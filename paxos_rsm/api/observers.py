@@ -31,7 +31,7 @@ class LatencyObserver(Protocol):
     ) -> None: ...
 
     def read(
-        self, client: str, read: session_pb2.Read, came_at: float, ready_at: float, begun_at: float
+        self, client: str, read: session_pb2.Read, arrived_at: float, ready_at: float, executing_at: float
     ) -> None: ...
 
 
