@@ -17,7 +17,7 @@ class LocalClass:
     """The version of a replicated class that this server has loaded, which may differ from the logged form.
 
     Every form from the log or a snapshot passes through :meth:`accept`, so a server stops rather than silently dropping
-    stored data. Nothing here is replicated. ``server/bootstrap/machine_code.py`` sets the options at startup.
+    stored data. Nothing here is replicated. ``server/bootstrap/object_code.py`` sets the options at startup.
     """
 
     def __init__(self, definition: Definition) -> None:
