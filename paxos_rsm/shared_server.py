@@ -36,7 +36,7 @@ from paxos_rsm.core.datadir.identity import coming_identity
 from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError, StorageError
 from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
-from paxos_rsm.server.shared_process import SOCKET_NAME, as_record, object_in, settings_of
+from paxos_rsm.server.shared.messages import SOCKET_NAME, as_record, object_in, settings_of
 from paxos_rsm.util import interpreter
 from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.util.logging import STANDARD, fields_text

@@ -87,8 +87,8 @@ NOT_FROM_OUTSIDE = {
     "objects.hosting.worker:_as_json": "reads what it has just written",
     "objects.hosting.worker:_work": "reads its parent, over the same socket pair",
     "objects.hosting.worker:WorkerProgress.read": "reads numbers in memory that it shares with its child",
-    "server.shared_process:object_in": "reads what a process of the same user wrote",
-    "server.shared_process:settings_of": "reads what it has just written",
+    "server.shared.messages:object_in": "reads what a process of the same user wrote",
+    "server.shared.messages:settings_of": "reads what it has just written",
     "server.monitoring.slow_requests:SlowRequests.frame": "reads a frame that the session service has checked",
     "core.datadir.restore:restore_directory": "checks the backup that it has just written",
 }

@@ -11,7 +11,8 @@ import pytest
 
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.server import shared_process
-from paxos_rsm.server.shared_process import Workers, config_of, settings_of
+from paxos_rsm.server.shared.messages import config_of, settings_of
+from paxos_rsm.server.shared.workers import Workers
 
 CONFIG = settings_of(ServerConfig(name="web1"))
 OTHER = {**CONFIG, "machine": "theatre:Seats"}
