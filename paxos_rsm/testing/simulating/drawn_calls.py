@@ -2,6 +2,7 @@
 
 import datetime
 import decimal
+import math
 import operator
 import uuid
 from collections.abc import Callable, Mapping, Sequence
@@ -28,9 +29,9 @@ ITEMS_MAX = 3
 DEPTH_MAX = 4
 """Depth from which optional parts are left out, because a type may contain itself."""
 INTEGER_LOW = -5
-"""The lowest integer that is drawn if there is no lower bound."""
+"""The lowest integer that is drawn if there is no lower bound, and the upper bound allows it."""
 INTEGER_SPAN = 10
-"""The distance from the lowest integer to the highest if there is no upper bound."""
+"""The distance from the lowest integer to the highest if a bound is missing."""
 FLOATS = (0.0, 1.0, -2.5, 60.0, 1e300)
 TEXTS = ("a", "b", "c", "", "ä", "a longer text")
 """There are few texts, so that calls often have equal arguments."""
@@ -160,23 +161,50 @@ def _bounds_of(constraints: Sequence[Any]) -> dict[str, Any]:
 
 
 def _draw_integer(rnd: Random, bounds: Mapping[str, Any]) -> int:
-    low = INTEGER_LOW
+    lows = []
     if "ge" in bounds:
-        low = bounds["ge"]
-    elif "gt" in bounds:
-        low = bounds["gt"] + 1
-    high = low + INTEGER_SPAN
+        lows.append(math.ceil(bounds["ge"]))
+    if "gt" in bounds:
+        lows.append(math.floor(bounds["gt"]) + 1)
+    highs = []
     if "le" in bounds:
-        high = bounds["le"]
-    elif "lt" in bounds:
-        high = bounds["lt"] - 1
-    return rnd.randint(low, max(low, high))
+        highs.append(math.floor(bounds["le"]))
+    if "lt" in bounds:
+        highs.append(math.ceil(bounds["lt"]) - 1)
+    low = max(lows, default=INTEGER_LOW)
+    high = min(highs, default=low + INTEGER_SPAN)
+    if high < low and not lows:
+        low = high - INTEGER_SPAN
+    if high < low:
+        raise _no_number_within(bounds)
+    return rnd.randint(low, high)
 
 
 def _draw_float(rnd: Random, bounds: Mapping[str, Any]) -> float:
-    """Draws one of the usual floats, or one of the bounds, that satisfies all bounds."""
-    candidates: list[float] = [*FLOATS, *bounds.values()]
+    """Draws one of the usual floats or one of the bounds. If the bounds exclude them all, draws one near the bounds."""
+    candidates = _within(bounds, [*FLOATS, *bounds.values()])
+    if not candidates:
+        candidates = _within(bounds, _floats_near(bounds))
+    if not candidates:
+        raise _no_number_within(bounds)
+    return rnd.choice(candidates)
+
+
+def _floats_near(bounds: Mapping[str, Any]) -> list[float]:
+    """Returns the mean of the bounds, and the neighbours of each."""
+    edges = [float(bound) for bound in bounds.values()]
+    floats = [sum(edges) / len(edges)]
+    for edge in edges:
+        floats += [edge - 1, math.nextafter(edge, -math.inf), math.nextafter(edge, math.inf), edge + 1]
+    return floats
+
+
+def _within(bounds: Mapping[str, Any], candidates: list[float]) -> list[float]:
     for name, bound in bounds.items():
         satisfies = getattr(operator, name)
         candidates = [each for each in candidates if satisfies(each, bound)]
-    return rnd.choice(candidates)
+    return candidates
+
+
+def _no_number_within(bounds: Mapping[str, Any]) -> TypeError:
+    return TypeError(f"no number can be drawn within the bounds {dict(bounds)}; give simulate a workload")

@@ -2,18 +2,20 @@
 
 import datetime
 import enum
+import operator
 import time
 from collections import deque
 from dataclasses import dataclass
 from random import Random, random
-from typing import Literal
+from typing import Annotated, Literal
 
+import msgspec
 import pytest
 
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.testing import SimulationFailed, simulate
-from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls
+from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls, _draw_float, _draw_integer
 
 
 class Colour(enum.Enum):
@@ -140,3 +142,52 @@ def test_an_object_need_not_be_deterministic():
     assert report.counts["commands"] > 0
     assert report.counts["effects checked"] == report.counts["commands checked alone"]
     assert report.hash_seeds == ()
+
+
+def drawn(draw, bounds):
+    return {draw(Random(seed), bounds) for seed in range(200)}
+
+
+@pytest.mark.parametrize("draw", [_draw_integer, _draw_float])
+@pytest.mark.parametrize(
+    "bounds",
+    [
+        {"le": -10},
+        {"lt": -5},
+        {"gt": 0.5, "lt": 2.5},
+        {"ge": 0, "gt": 5},
+        {"le": 5, "lt": 0},
+        {"gt": 1e300},
+        {"lt": -1e300},
+    ],
+    ids=str,
+)
+def test_a_number_is_drawn_within_its_bounds(draw, bounds):
+    for number in drawn(draw, bounds):
+        assert all(getattr(operator, name)(number, bound) for name, bound in bounds.items())
+
+
+def test_usual_numbers_are_drawn_where_the_bounds_allow_them():
+    assert drawn(_draw_integer, {}) == set(range(-5, 6))
+    assert drawn(_draw_integer, {"le": -5}) == {-5}
+    assert drawn(_draw_integer, {"gt": 0}) == set(range(1, 12))
+    assert drawn(_draw_float, {"ge": 0, "lt": 60}) == {0, 1}
+
+
+@pytest.mark.parametrize("draw", [_draw_integer, _draw_float])
+def test_bounds_that_allow_no_number_are_refused(draw):
+    with pytest.raises(TypeError, match="workload"):
+        draw(Random(0), {"gt": 1, "lt": 1})
+
+
+class Bounded(Replicated):
+    @command
+    def weigh(
+        self, share: Annotated[float, msgspec.Meta(gt=0, lt=1)], debt: Annotated[int, msgspec.Meta(le=-10)]
+    ) -> None:
+        assert 0 < share < 1
+        assert debt <= -10
+
+
+def test_a_class_whose_bounds_exclude_the_usual_numbers_is_simulated():
+    simulate(Bounded, seeds=1)  # raises if a call fails
