@@ -287,3 +287,12 @@ def test_a_constant_digest_fails():
         simulate(broken.DigestTellsNothing, broken.Names, **QUICK)
 
     assert raised.value.check == "digest tells nothing"
+
+
+def test_the_docstring_example_with_a_lambda_runs():
+    (example,) = (line.strip() for line in simulate.__doc__.splitlines() if "lambda" in line)
+
+    def with_one_seed(*arguments, **options):
+        return simulate(*arguments, **{**options, "seeds": 1})
+
+    assert eval(example, {"simulate": with_one_seed, "Counter": Counter}).hash_seeds == ()
