@@ -78,6 +78,8 @@ class AuditLog:
         """Whether lines were dropped since the queue was last empty."""
         self._lost = 0
         """Number of lines that were not written. Only the thread changes it."""
+        self._is_failing = False
+        """Whether the last write has failed."""
         self._reported = 0
         """Number of missing lines that the file already reports."""
         try:
@@ -154,13 +156,15 @@ class AuditLog:
             if lines:
                 self._file.write("".join(map(_encoded, lines)).encode("ascii"))
         except OSError as error:
-            if self._lost == self._reported:
+            if not self._is_failing:
                 log.error(
                     "cannot write the audit log; its lines are lost until it works again",
                     extra={"path": str(self._path), "reason": error.strerror},
                 )
+            self._is_failing = True
             self._lost += sum("lost_lines" not in line for line in lines)
         else:
+            self._is_failing = False
             self._reported = missing
 
 
