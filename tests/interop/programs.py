@@ -7,6 +7,7 @@ that need it are skipped, and the end of the output lists them.
 
 import fcntl
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -25,6 +26,7 @@ __all__ = [
     "command",
     "connect_modules",
     "connect_python",
+    "debian_image",
     "dynamo",
     "etcdctl35",
     "go_client",
@@ -81,8 +83,10 @@ DEBIAN_PACKAGES = {
     "go": "golang-go",
     "h2load": "nghttp2-client",
     "haproxy": "haproxy",
+    "ip": "iproute2",
     "java": "default-jdk-headless",
     "javac": "default-jdk-headless",
+    "mmdebstrap": "mmdebstrap",
     "nghttp": "nghttp2-client",
     "nft": "nftables",
     "nginx": "nginx",
@@ -90,6 +94,8 @@ DEBIAN_PACKAGES = {
     "npm": "npm",
     "pg_ctl": "postgresql",
     "prometheus": "prometheus",
+    "ssh-keygen": "openssh-client",
+    "systemd-nspawn": "systemd-container",
 }
 
 
@@ -279,6 +285,27 @@ def wheels(*extras: str) -> Path:
         _run([str(folder / "bin" / "pip"), "download", "-q", "--dest", str(folder), *needed])
         ready.write_text(str(needed))
     return folder
+
+
+@_one_at_a_time()
+def debian_image(*packages: str) -> Path:
+    """Returns the root folder of a Debian system, in this machine's release and from its mirror. Raises Unavailable."""
+    release = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
+    folder = KEPT / "debian"
+    ready = folder / "ready"
+    wanted = " ".join([release, *packages])
+    if not ready.exists() or ready.read_text() != wanted:
+        build = [command("mmdebstrap"), "--mode=root", "--variant=apt", "--dpkgopt=force-unsafe-io"]
+        fields = "Created-By: Packages", "Origin: Debian", f"Codename: {release}"
+        mirrors = _run(["apt-get", "indextargets", "--format", "$(REPO_URI)", *fields]).split()
+        if not mirrors:
+            raise Unavailable("apt knows no mirror of Debian; this needs Debian, and apt-get update")
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(0o700)  # its programs with the set-user-ID bit get no updates
+        build += [f"--include={','.join(packages)}", release, str(folder / "root"), mirrors[0]]
+        _run(["unshare", "--mount", *build])  # so that a killed build leaves no mount
+        ready.write_text(wanted)
+    return folder / "root"
 
 
 def _requirements(*extras: str) -> list[str]:

@@ -8,32 +8,36 @@ import subprocess
 import sys
 import time
 from contextlib import closing, contextmanager
-from io import BytesIO
-from zipfile import ZipFile
 
 import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
-from tests.compatibility.record import unpack
 from tests.integration.deployment.units import skip_without_units
 from tests.integration.services.bank import CLASS, release
-from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
+from tests.interop.deployment_pages import (
+    CLUSTERS_PAGE,
+    MACHINE,
+    PAGE,
+    RESTORE,
+    RUNBOOK,
+    SERVERS,
+    SERVICE,
+    SERVICE_PAGE,
+    UPGRADES,
+    VOTERS,
+    Operator,
+    build,
+    build_release,
+    inline,
+    renumber,
+    runbook,
+)
 from tests.interop.programs import Unavailable, command, wheels
 from tests.manual import ROOT, blocks
 
-PAGE = "docs/operate/deploy.md"
-RUNBOOK = "docs/operate/runbook.md"
-UPGRADES = "docs/operate/upgrades.md"
-MACHINE = "## Deploy a state machine"
-SERVICE = "## Deploy a gRPC service"
-SERVICE_PAGE = "docs/operate/deploy-a-service.md"
-CLUSTERS_PAGE = "docs/operate/several-clusters.md"
-RESTORE = "### Restore a service"
 BEFORE_NAMES = "0.10.0", "35da4167"
 """The last release without named clusters, and its commit."""
-SERVERS = "db1", "db2", "db3"
-VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 FIREWALL = """nft -f - <<END
 table inet page {{
     chain input {{
@@ -115,7 +119,7 @@ FILES_OF_THE_SERVICE = """cd /; find etc/paxos-rsm etc/default/paxos-rsm opt/pax
     ! -path '*__pycache__*' ! -type d -printf '%p %i %C@\\n' | sort"""
 
 
-class Reader:
+class Reader(Operator):
     """Types the commands of the manual at a fourth machine, which administers the servers."""
 
     def __init__(self, computers):
@@ -141,28 +145,6 @@ class Reader:
                 yield
             finally:
                 os.killpg(process.pid, signal.SIGINT)
-
-    def follow(self, said, pattern):
-        """Types the one line of an output that begins like this."""
-        (line,) = re.findall(rf"^ *({pattern}.*)$", said, re.MULTILINE)
-        return self.type(line)
-
-    def wait_for(self, line, words):
-        """Repeats a command until its output has these words."""
-        said = []
-        try:
-            eventually(lambda: said.append(self.type(line, None)) or words in said[-1], words, 120)
-        except AssertionError as error:
-            raise AssertionError(f"{line} says:\n{said[-1]}") from error
-
-    def wait_until_well(self, members=3):
-        """Waits until all members vote, the doctor finds no problem, and Prometheus scrapes them all."""
-        self.wait_for(VOTERS, f"{members}\n")
-        self.wait_for("paxos-rsm doctor", "Everything is well")
-        query = "promtool query instant http://127.0.0.1:9090 'sum(etcd_server_has_leader)'"
-        # If this fails, the message says why the scrapes do.
-        errors = """curl -sS http://127.0.0.1:9090/api/v1/targets | grep -o '"lastError":[^{]*'"""
-        self.wait_for(f"{query}; {errors}", f"=> {members} @")
 
 
 @pytest.fixture
@@ -510,11 +492,7 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
 
 def deploy_an_older_service(reader, folder):
     """Follows the guide of a service with the last release that has no named clusters. Returns the guide's step 1."""
-    version, commit = BEFORE_NAMES
-    unpack(BytesIO(subprocess.check_output(["git", "archive", commit], cwd=ROOT)), folder / "older")
-    file = folder / "older/paxos_rsm/_version.py"  # a clone may lack the tag
-    file.write_text(re.sub("(?m)^ARCHIVED = .*", f'ARCHIVED = "0 {commit} v{version}"', file.read_text()))
-    build(folder / "older", reader.fourth.path(f"{HOME}/dist"))
+    build_release(*BEFORE_NAMES, folder / "older", reader.fourth.path(f"{HOME}/dist"))
     declared, make_wheel, *steps, _, _, _, _ = (each.text for each in blocks(SERVICE_PAGE))
     release(project := folder / "bank")
     (project / "pyproject.toml").write_text(declared)
@@ -525,33 +503,3 @@ def deploy_an_older_service(reader, folder):
     for step in (*steps, "paxos-rsm cert --to paxos/callers --user ann"):
         reader.type(step)
     return steps[0]
-
-
-def build(project, folder):
-    """Builds the wheel of a project into a folder."""
-    subprocess.run(
-        [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder], cwd=project, check=True
-    )
-
-
-def renumber(wheel, version):
-    """Replaces a wheel by one with the same code and another version."""
-    old = wheel.name.split("-")[1]
-    with ZipFile(wheel) as source, ZipFile(wheel.with_name(wheel.name.replace(old, version)), "w") as target:
-        for name in source.namelist():
-            data = source.read(name)
-            if name.endswith(("METADATA", "RECORD", "/_version.py")):
-                data = data.replace(old.encode(), version.encode())
-            target.writestr(name.replace(old, version), data)
-    wheel.unlink()
-
-
-def runbook(heading, end=""):
-    """Returns the runbook's blocks from a heading on."""
-    return [block.text for block in blocks(RUNBOOK, f"## {heading}", end)]
-
-
-def inline(beginning):
-    """Returns a command that stands in the text of the guide or the runbook."""
-    (found,) = re.findall(f"`({beginning}[^`]*)`", (ROOT / PAGE).read_text() + (ROOT / RUNBOOK).read_text())
-    return found

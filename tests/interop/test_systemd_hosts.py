@@ -1,0 +1,262 @@
+"""The deployment pages and the runbook, as written, on machines with a real systemd, journal, ssh and Prometheus."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import closing
+
+import pytest
+
+from tests.integration.services.bank import release
+from tests.integration.waiting import eventually
+from tests.interop.deployment_pages import (
+    CLUSTERS_PAGE,
+    PAGE,
+    RESTORE,
+    RUNBOOK,
+    SERVERS,
+    SERVICE_PAGE,
+    UPGRADES,
+    VOTERS,
+    Operator,
+    build,
+    build_release,
+    inline,
+    renumber,
+    runbook,
+)
+from tests.interop.programs import Unavailable
+from tests.interop.systemd_hosts import SystemdHosts
+from tests.manual import ROOT, blocks
+
+pytestmark = pytest.mark.timeout(1800)
+
+BEFORE_RESTART = "0.11.0", "3410750d"
+"""The last release without `install.sh --restart` and without PaxosClusterDown, and its commit."""
+PROMETHEUS = "curl -sS http://127.0.0.1:9090/api/v1"
+DATA = "/var/lib/paxos-rsm"
+DISK = "mkdir /data; mount -t tmpfs tmpfs /data; mkdir -p /data/paxos/lost+found"
+"""Another file system, whose folder for the server looks like the root of a new disk."""
+
+
+class Admin(Operator):
+    def __init__(self, hosts):
+        self.hosts = hosts
+        self.home = hosts["admin"].path("/root")
+
+    def type(self, lines, code=0):
+        return self.hosts["admin"].type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
+
+    def deploy_the_store(self):
+        *steps, check = (block.text for block in blocks(PAGE, end="## Deploy objects"))
+        for step in steps:
+            self.type(step)
+        assert "OK\n" in self.type(check, None)
+        self.wait_until_well()
+        self.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
+
+    def critical_alerts(self):
+        """Returns the names of the critical alerts that fire."""
+        alerts = json.loads(self.type(f"{PROMETHEUS}/alerts"))["data"]["alerts"]
+        firing = [each["labels"] for each in alerts if each["state"] == "firing"]
+        return {each["alertname"] for each in firing if each["severity"] == "critical"}
+
+    def units(self, field, unit="paxos-rsm"):
+        """Returns a property of a unit on each server."""
+        return [self.hosts[name].type(f"systemctl show -P {field} {unit}").strip() for name in SERVERS]
+
+
+@pytest.fixture
+def admin(tmp_path_factory):
+    """The admin machine and three servers, all with a fresh system."""
+    try:
+        with closing(SystemdHosts(tmp_path_factory.mktemp("hosts"))) as hosts:
+            hosts.boot("admin", *SERVERS)
+            yield Admin(hosts)
+    except Unavailable as reason:
+        pytest.skip(f"the pages do NOT run under real systemd: {reason}")
+
+
+def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
+    build(ROOT, admin.home / "dist")
+    bind, remove = (block.text for block in blocks(PAGE, "## A data disk"))
+    for name in SERVERS:
+        admin.hosts[name].type(DISK)
+    admin.type(f"SERVERS='{' '.join(SERVERS)}'\n{bind}")
+    admin.deploy_the_store()
+    assert admin.type("ssh db1 stat -c %U /data/paxos/log") == "paxos-rsm\n"
+    assert admin.critical_alerts() == set()
+
+    # The journal knows a warning from information.
+    admin.type("paxos-rsm log-level debug")
+    warnings = "ssh db1 journalctl -q -o cat -p warning -t paxos-rsm"
+    admin.wait_for(warnings, "the log level changes")
+    assert all(
+        re.match(r"time=\S+ level=(warning|error) ", line) for line in admin.type(warnings).splitlines()
+    )
+    assert "ready to serve" in admin.type("ssh db1 journalctl -p info..info -t paxos-rsm")
+
+    # All members stop.
+    admin.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup; paxos-rsm put app/greeting later")
+    began = time.monotonic()
+    admin.type("for host in $SERVERS; do ssh $host systemctl stop paxos-rsm; done")
+    eventually(lambda: "PaxosClusterDown" in admin.critical_alerts(), "critical alert", 300)
+    tell(
+        f"PaxosClusterDown fired {time.monotonic() - began:.0f} s after the first of all members was stopped"
+    )
+    admin.type("systemctl restart paxos-rsm-backup")
+    admin.wait_for("journalctl -o cat -p err -t paxos-rsm-backup", "Error: ")
+    admin.type("systemctl stop paxos-rsm-backup")
+
+    # They go back to a backup.
+    admin.type(runbook("All servers are lost")[0])
+    admin.wait_for("paxos-rsm get app/greeting", "hello")
+    admin.type("systemctl start paxos-rsm-backup")
+    admin.wait_until_well()
+    assert admin.type(f"ssh db1 findmnt -no FSTYPE {DATA}") == "tmpfs\n"
+    assert "sound" in admin.type(f"ssh db1 paxos-rsm verify {DATA}/set-aside/1")
+    eventually(lambda: not admin.critical_alerts(), "end of the alert")
+
+    # Two disks are replaced by empty ones, and the third server rescues the cluster.
+    admin.type(f"for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r {DATA}/*'; done")
+    stop, preview, force, resume = runbook("A majority is", "### Rescue")
+    admin.type(stop)
+    assert "nothing was changed" in admin.type(preview, 1)
+    admin.type(f"({force}) > forced 2>&1 &")
+    admin.wait_for("paxos-rsm get app/greeting", "hello")
+    admin.type(f"ssh db1 'kill -INT $(cat {DATA}/LOCK)'")  # Ctrl-C
+    admin.wait_for(f"ssh db1 'test -e /proc/$(cat {DATA}/LOCK) || echo ended'", "ended")
+    admin.type(resume)
+    replace = runbook("A machine or disk is lost")[0]
+    for members, name in enumerate(SERVERS[1:], 2):
+        add = "\n".join([inline("paxos-rsm member add"), *replace.splitlines()[1:]])
+        admin.type(add.replace("db2", name).replace("10.0.0.2", f"10.0.0.{members}"))
+        admin.wait_for(VOTERS, f"{members}\n")
+    admin.wait_until_well()
+
+    # One disk is replaced.
+    admin.type(f"ssh db2 'systemctl stop paxos-rsm; rm -r {DATA}/*; mkdir {DATA}/lost+found'")
+    admin.type(replace)
+    admin.wait_until_well()
+
+    # A removed member stops restarting.
+    admin.type("paxos-rsm member remove db3")
+    admin.wait_for("ssh db3 systemctl show -P ActiveState paxos-rsm", "failed")
+    assert admin.units("ExecMainStatus")[2] == "128"
+    assert "removed" in admin.type("ssh db3 journalctl -o cat -p err -t paxos-rsm")
+
+    admin.type(f"sed -i '/job_name: paxos-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
+    assert admin.units("LoadState") == ["not-found"] * 3
+    assert admin.type("ls /etc/prometheus/paxos; systemctl is-active prometheus") == "alerts.yml\nactive\n"
+    admin.type(f"ssh db1 test -e {DATA}/identity")
+
+
+def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(admin, tmp_path):
+    dist = admin.home / "dist"
+    build_release(*BEFORE_RESTART, tmp_path / "older", dist)
+    admin.deploy_the_store()
+    shutil.rmtree(dist)
+    build(ROOT, dist)
+    renumber(*dist.iterdir(), "99.0")
+    admin.type(blocks(PAGE)[0].text)
+    (upgrade,) = (block.text for block in blocks(UPGRADES))
+    assert "PaxosClusterDown" not in admin.type(f"{PROMETHEUS}/rules")
+
+    # A refusal stops no server.
+    before = admin.units("MainPID")
+    admin.type("ssh db1 sed -i.saved /END/d /etc/default/paxos-rsm")
+    assert "needs both lines" in admin.type(upgrade)
+    admin.type("ssh db1 mv /etc/default/paxos-rsm.saved /etc/default/paxos-rsm")
+    admin.type("ssh db1 '/opt/paxos-rsm/bin/pip uninstall -qy rich; sed -i s/wheels/nothing/ /etc/pip.conf'")
+    assert "pip cannot install" in admin.type(upgrade)
+    admin.type("ssh db1 sed -i s/nothing/wheels/ /etc/pip.conf")
+    assert admin.units("MainPID") == before
+
+    admin.type(upgrade)
+    admin.wait_until_well()
+    assert set(admin.units("MainPID")).isdisjoint(before)
+    assert admin.type("paxos-rsm endpoint status").count("99.0") == 3
+    assert admin.units("SyslogIdentifier") == ["paxos-rsm"] * 3
+    admin.wait_for(f"{PROMETHEUS}/rules", "PaxosClusterDown")
+
+    # The named cluster leaves the other one running.
+    before = admin.units("MainPID")
+    *steps, restore, upgrade, remove = (each.text for each in blocks(CLUSTERS_PAGE, "## Add a named cluster"))
+    for step in steps:
+        admin.type(step)
+    admin.wait_for("paxos-rsm-keys doctor", "Everything is well")
+    admin.type("paxos-rsm-keys log-level debug")
+    admin.wait_for("ssh db1 journalctl -p warning -t paxos-rsm-keys", "the log level changes")
+    assert "the log level changes" not in admin.type("ssh db1 journalctl -t paxos-rsm")
+    admin.type("paxos-rsm-keys put app/a saved; paxos-rsm-keys backup --to /var/lib/paxos-rsm-keys-backup")
+    admin.type(f"paxos-rsm-keys put app/a lost\n{restore}")
+    renumber(*dist.iterdir(), "99.1")
+    admin.type(upgrade)
+    admin.wait_for("paxos-rsm-keys endpoint status | grep -c 99.1", "3\n")
+    assert admin.type("paxos-rsm-keys get app/a") == "app/a\nsaved\n"
+    admin.type(f"sed -i '/paxos-keys-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
+    assert admin.units("MainPID") == before
+
+
+def test_a_service_is_deployed_and_its_unit_waits_for_the_disk(admin, tmp_path):
+    def build_bank(version, edits):
+        project = tmp_path / version
+        release(project, edits)
+        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
+        subprocess.run(
+            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
+        )
+        shutil.copy(*project.glob("*.whl"), admin.home)
+
+    def power_cycle(host):
+        host.power_off()
+        host.power_on()
+        host.wait_until_booted()
+
+    build(ROOT, admin.home / "dist")
+    declared, make_wheel, *steps, call, _, roll_out, _ = (each.text for each in blocks(SERVICE_PAGE))
+    deposit = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
+    printing = {deposit: f"{deposit}        print(request.name)\n"}
+    build_bank("1.0", printing)
+    db3 = admin.hosts["db3"]
+    admin.type(f"SERVERS=db3\n{blocks(PAGE, '## A data disk')[0].text}")
+    for step in steps:
+        admin.type(step)
+    assert '{"name":"ann","cents":"5"}' in admin.type(call)
+    admin.wait_until_well()
+
+    # A caller's text does not choose its priority.
+    call = call.partition("\n")[2]
+    admin.type(call.replace('"ann"', r'"<0>one\n<0>two"'))
+    admin.wait_for("ssh db1 journalctl -o cat -p info..info -t paxos-rsm", "<0>one\n<0>two\n")
+    assert admin.type("ssh db1 journalctl -q -p crit -t paxos-rsm") == ""
+
+    build_bank("1.1", {**printing, "    def dump(": "    code_version = 2\n\n    def dump("})
+    admin.type(roll_out)
+    admin.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+    admin.type(f"paxos-rsm backup --to /var/lib/paxos-rsm-backup\n{call}")
+    admin.type(blocks(RUNBOOK, RESTORE)[0].text)
+    assert '{"name":"ann","cents":"10"}' in admin.type(call)
+
+    # The server starts at boot, but not without its disk.
+    power_cycle(db3)
+    admin.wait_until_well()
+    db3.type("systemctl stop paxos-rsm; sed -i 's/none bind/ext4 defaults/' /etc/fstab")
+    power_cycle(db3)
+    assert "dependency" in db3.type("systemctl start paxos-rsm", 1)
+    assert db3.type(f"ls {DATA}") == ""
+
+    # Another directory needs a setting of the unit, and the error names it.
+    db3.type(
+        "rm /etc/fstab; echo PAXOS_RSM_DATA_DIR=/data/paxos >> /etc/default/paxos-rsm; systemctl daemon-reload"
+    )
+    db3.type("systemctl start paxos-rsm", 1)
+    admin.wait_for("ssh db3 journalctl -o cat -p err -t paxos-rsm", "ReadWritePaths")
+    override = "[Unit]\nRequiresMountsFor=/data/paxos\n[Service]\nReadWritePaths=/data/paxos\n"
+    db3.path("/etc/systemd/system/paxos-rsm.service.d").mkdir()
+    db3.path("/etc/systemd/system/paxos-rsm.service.d/override.conf").write_text(override)
+    db3.type("systemctl daemon-reload; systemctl restart paxos-rsm")
+    admin.wait_until_well()
