@@ -107,11 +107,13 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     tell(
         f"PaxosClusterDown fired {time.monotonic() - began:.0f} s after the first of all members was stopped"
     )
-    admin.type("systemctl restart paxos-rsm-backup")
-    admin.wait_for("journalctl -o cat -p err -t paxos-rsm-backup", "Error: ")
-    admin.type("systemctl stop paxos-rsm-backup")
 
-    # They go back to a backup.
+    # Without a recent backup, the job tries at once.
+    admin.type("mv /var/lib/paxos-rsm-backup/*.db .; systemctl restart paxos-rsm-backup")
+    admin.wait_for("journalctl -o cat -p err -t paxos-rsm-backup", "Error: ")
+    admin.type("systemctl stop paxos-rsm-backup; mv ./*.db /var/lib/paxos-rsm-backup")
+
+    # The members go back to a backup.
     admin.type(runbook("All servers are lost")[0])
     admin.wait_for("paxos-rsm get app/greeting", "hello")
     admin.type("systemctl start paxos-rsm-backup")
@@ -127,8 +129,9 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     assert "nothing was changed" in admin.type(preview, 1)
     admin.type(f"({force}) > forced 2>&1 &")
     admin.wait_for("paxos-rsm get app/greeting", "hello")
-    admin.type(f"ssh db1 'kill -INT $(cat {DATA}/LOCK)'")  # Ctrl-C
-    admin.wait_for(f"ssh db1 'test -e /proc/$(cat {DATA}/LOCK) || echo ended'", "ended")
+    pid = int(admin.type(f"ssh db1 cat {DATA}/LOCK"))
+    admin.type(f"ssh db1 kill -INT {pid}")  # Ctrl-C
+    admin.wait_for(f"ssh db1 test -e /proc/{pid} || echo ended", "ended")
     admin.type(resume)
     replace = runbook("A machine or disk is lost")[0]
     for members, name in enumerate(SERVERS[1:], 2):
@@ -178,7 +181,8 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
     admin.type(upgrade)
     admin.wait_until_well()
     assert set(admin.units("MainPID")).isdisjoint(before)
-    assert admin.type("paxos-rsm endpoint status").count("99.0") == 3
+    for name in SERVERS:
+        admin.wait_for(f"ssh {name} journalctl -t paxos-rsm", "version=99.0")
     assert admin.units("SyslogIdentifier") == ["paxos-rsm"] * 3
     admin.wait_for(f"{PROMETHEUS}/rules", "PaxosClusterDown")
 
@@ -195,7 +199,9 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
     admin.type(f"paxos-rsm-keys put app/a lost\n{restore}")
     renumber(*dist.iterdir(), "99.1")
     admin.type(upgrade)
-    admin.wait_for("paxos-rsm-keys endpoint status | grep -c 99.1", "3\n")
+    for name in SERVERS:
+        admin.wait_for(f"ssh {name} journalctl -t paxos-rsm-keys", "version=99.1")
+    admin.wait_for("paxos-rsm-keys doctor", "Everything is well")
     assert admin.type("paxos-rsm-keys get app/a") == "app/a\nsaved\n"
     admin.type(f"sed -i '/paxos-keys-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
     assert admin.units("MainPID") == before
