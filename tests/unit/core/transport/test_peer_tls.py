@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.core.transport.describe import describe
+from paxos_rsm.core.transport.describe import RemovedPermanently, describe, newest_description
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.peer_tls import PeerTls
 from paxos_rsm.errors import ConfigError
@@ -133,6 +133,28 @@ async def test_calls_without_a_stream_need_the_certificate_of_a_member(authority
     assert raised.value.code is StatusCode.PERMISSION_DENIED
     await for_client.close()
     assert not a.alive
+
+
+@pytest.mark.slow
+async def test_a_removed_member_learns_of_its_removal_although_its_certificate_no_longer_counts(authority):
+    one, two = hellos()
+    removed = 4711
+    configuration = replace(configuration_of(one, two), removed=(removed,))
+    a = make_peer(one, [one, two], tls=proof(authority, N1))
+    a.transport.set_configuration(configuration)
+    await a.transport.start()
+    url = one.member.peer_url
+
+    def ask(tls, incarnation):
+        return newest_description([tls.open_channel(url, url, TransportOptions())], incarnation)
+
+    outsider = PeerTls(None, authority.client().for_client())
+    with pytest.raises(RemovedPermanently):
+        await ask(outsider, removed)
+    for other in (0, removed + 1, two.member.incarnation):
+        assert await ask(outsider, other) is None
+    # A member's host may have a substitute, so it gets the configuration.
+    assert (await ask(proof(authority, N2), removed)).configuration == configuration
 
 
 async def test_members_change_to_tls_without_a_restart(authority):
