@@ -12,6 +12,7 @@ These tricks remain too, but no test finds new ones of their kind:
   have no public way to support their classes as state.
 - ``util/structs.py`` compiles constructors on first use, which saves a fourth of a server's start.
 - ``util/os/forks.py`` pauses the client's loop around a fork, so that a child cannot corrupt a connection.
+- ``dev/debugger.py`` replaces ``pdb.Pdb`` from Python 3.14 on, so that ``q`` does not end the worker.
 - ``lab`` patches clocks, sockets, threads and code objects, so that unmodified programs are simulated and counted.
 """
 
@@ -35,7 +36,7 @@ ALLOWED = {
     "client/watches/watch.py": (FINALIZER, "stops the stream of a dropped watch"),
     "util/os/process.py": (FINALIZER, "closes clients after all exit handlers, which may still use them"),
     # The command line
-    "cli/jobs/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),
+    "util/os/job.py": (CTYPES, "prctl keeps the orphans of a command under its lock"),
     "cli/jobs/windows_job.py": (CTYPES, "Python has no wrapper for job objects"),
     "dev/stalls.py": (FRAMES, "names the line at which a call hangs; only in `dev`"),
     "cli/lab/forked_server.py": (CTYPES, "starts the disk shim in a forked test server"),

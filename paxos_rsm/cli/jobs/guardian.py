@@ -24,7 +24,7 @@ import signal
 import sys
 from contextlib import suppress
 
-from paxos_rsm.cli.jobs.job import EXIT_POLL_S, ShellJob, start_job
+from paxos_rsm.util.os.job import EXIT_POLL_S, ShellJob, start_job
 from paxos_rsm.util.os.steady_clock import steady_s
 
 ENDING_SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGALRM")

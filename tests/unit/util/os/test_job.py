@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from paxos_rsm.cli.jobs.job import ShellJob
+from paxos_rsm.util.os.job import ShellJob
 
 
 @pytest.mark.parametrize("platform", ["linux", "darwin"])
