@@ -254,13 +254,24 @@ def _service_of(servicer: type) -> Descriptor:
         add_generic_rpc_handlers=handlers.extend, add_registered_method_handlers=lambda *_: None
     )
     _registration_of(servicer)(servicer, server)
-    with suppress(ImportError):  # x_pb2_grpc does not import x_pb2 if all messages are in other files
-        import_module(servicer.__module__.removesuffix("_grpc"))
     name = handlers[0].service_name()
+    with suppress(KeyError):
+        return descriptor_pool.Default().FindServiceByName(name)
+    # x_pb2_grpc does not import x_pb2 if all messages are in other files.
+    _import_if_present(servicer.__module__.removesuffix("_grpc"))
     try:
         return descriptor_pool.Default().FindServiceByName(name)
     except KeyError:
         raise TypeError(f"first import the _pb2 module that defines {name}. {NO_PROTO_PLUS}") from None
+
+
+def _import_if_present(module: str) -> None:
+    """Passes on every error except the absence of this very module, such as the absence of one that it imports."""
+    try:
+        import_module(module)
+    except ModuleNotFoundError as error:
+        if error.name != module:
+            raise
 
 
 def _path_of(method: Descriptor) -> str:

@@ -51,6 +51,26 @@ def test_a_servicer_whose_service_has_no_descriptor_is_told_of_proto_plus(monkey
             type("Plus", bases, {"dump": None, "load": None})()
 
 
+@pytest.mark.parametrize(
+    ("messages", "error", "word"),
+    [("import labels_pb2", ModuleNotFoundError, "labels_pb2"), (None, TypeError, "first import")],
+)
+def test_only_the_absence_of_the_services_own_module_is_passed_over(
+    tmp_path, monkeypatch, messages, error, word
+):
+    def register(_servicer, server):
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("apart.Apart", {})])
+
+    if messages is not None:
+        (tmp_path / "apart_pb2.py").write_text(messages)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(sys.modules, "apart_pb2_grpc", module := ModuleType("apart_pb2_grpc"))
+    module.add_ApartServicer_to_server, register.__module__ = register, module.__name__
+    servicer = type("ApartServicer", (), {"__module__": module.__name__})
+    with pytest.raises(error, match=word):
+        type("Apart", (ServiceMachine, servicer), {"dump": None, "load": None})()
+
+
 def test_only_a_message_of_proto_plus_is_told_of_it(caplog):
     for wrong, is_told in ((PlusEntry(), True), ("text", False)):
         with pytest.raises(TypeError, match="takes Entry") as raised:
