@@ -7,9 +7,10 @@ as the command, and never imports the user's code. A *worker* runs one version o
 
     reloader.py             replaces the worker after each save
       sources.py              lists the watched files
-      stubs.py                generates the stubs of the protos
+      stub_command.py         generates the stubs with the command of --generate
+      stubs.py                generates the stubs without that option
       port.py                 keeps the clients' port open between two workers
-      worker_process.py       starts and kills a worker
+      worker_process.py       starts a worker, and kills it with its descendants.py
 
     worker.py               loads the user's machine, and runs a server for it
       machine.py              stands between that server and the user's machine
@@ -21,7 +22,8 @@ as the command, and never imports the user's code. A *worker* runs one version o
         stalls.py               reports a call that hangs
       state_prompt.py         shows the state when the user presses Enter
       log_output.py           chooses the log records that the user sees
-      fatal_errors.py         explains why the worker ends
+      debugger.py             keeps pdb's `q` from ending the worker
+      fatal_errors.py         explains why the worker ends, with stub_advice.py for a missing stub
 
 The worker prints through ``terminal.py`` and ``tracebacks.py``. ``muting.py`` silences the user's code during replays
 and checks. ``folder.py`` names the files that both processes keep.

@@ -1,5 +1,6 @@
 """Tells the user of ``paxos-rsm dev`` why the worker cannot start or continue."""
 
+from paxos_rsm.dev.stub_advice import advice_for
 from paxos_rsm.dev.terminal import say
 from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError
@@ -7,10 +8,9 @@ from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError
 WOULD_STOP_CLUSTER = (
     "This would stop every member of a cluster. It runs again after a save, unless you start with --fresh"
 )
-NO_STUBS = "Stubs are generated only for the protos directly in this folder, and only with grpcio-tools"
 
 
-def say_fatal_error(error: BaseException) -> None:
+def say_fatal_error(error: BaseException, *, has_stub_command: bool) -> None:
     """Prints the traceback if the user's code has raised the error, and otherwise only our message."""
     users_error = _users_error_in(error)
     if users_error is None:
@@ -20,8 +20,10 @@ def say_fatal_error(error: BaseException) -> None:
         say(line)
     if isinstance(error, MachineFailed):
         say(WOULD_STOP_CLUSTER)
-    elif _is_missing_stub(users_error):
-        say(NO_STUBS)
+    elif isinstance(users_error, ImportError):
+        advice = advice_for(users_error, has_stub_command=has_stub_command)
+        if advice is not None:
+            say(advice)
 
 
 def _users_error_in(error: BaseException) -> BaseException | None:
@@ -32,7 +34,3 @@ def _users_error_in(error: BaseException) -> BaseException | None:
     if isinstance(error, PaxosRsmError) and not is_from_replay:
         return None
     return error
-
-
-def _is_missing_stub(error: BaseException) -> bool:
-    return isinstance(error, ModuleNotFoundError) and "_pb2" in (error.name or "")

@@ -7,6 +7,10 @@ from typing import Self
 DATA_FOLDER = ".paxos-rsm-dev"
 
 
+class FolderDeleted(Exception):
+    """The data folder has disappeared while ``dev`` runs, as after ``git clean``."""
+
+
 class DevFolder:
     """Names the files in ``.paxos-rsm-dev/MODULE.CLASS``.
 
@@ -31,6 +35,10 @@ class DevFolder:
         path.mkdir(parents=True, exist_ok=True)
         (path.parent / ".gitignore").write_text("*\n", encoding="ascii")
         return cls(path)
+
+    def check_exists(self) -> None:
+        if not self.path.is_dir():
+            raise FolderDeleted(f"{self.path} was deleted, with the earlier calls. Start again")
 
     def can_resume(self) -> bool:
         return self.journal.exists() and self.member.exists()

@@ -1,6 +1,8 @@
 """The port on which ``paxos-rsm dev`` serves clients."""
 
+import errno
 import socket
+from ipaddress import IPv4Address
 
 from paxos_rsm.wire.bind import bind
 
@@ -16,7 +18,8 @@ class DevPort:
     Otherwise, calls would hang, and then run long after their callers have given up.
     """
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, host: IPv4Address, number: int) -> None:
+        self._host = host
         self._number = number
         self._listener: socket.socket | None = None
 
@@ -37,7 +40,13 @@ class DevPort:
 
     def _bind(self) -> socket.socket:
         try:
-            return bind(f"127.0.0.1:{self._number}")[0]
+            listener, *ipv6_listeners = bind(f"{self._host}:{self._number}")
         except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:
+                problem = f"cannot listen on {self._host}, which is not an address of this computer"
+                raise PortUnavailable(f"{problem}. Use another --host") from None
             problem = f"cannot listen on port {self._number}: {error.strerror}"
             raise PortUnavailable(f"{problem}. Free it, or use --port") from None
+        for unused in ipv6_listeners:  # `bind` takes 0.0.0.0 to mean IPv6 too
+            unused.close()
+        return listener

@@ -6,6 +6,7 @@ import termios
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from importlib.util import cache_from_source
 from pathlib import Path
 from typing import NoReturn
@@ -13,7 +14,8 @@ from typing import NoReturn
 from paxos_rsm.dev.folder import DevFolder
 from paxos_rsm.dev.port import DevPort
 from paxos_rsm.dev.sources import Sources, changed_paths, find_sources
-from paxos_rsm.dev.stubs import renew_stubs
+from paxos_rsm.dev.stub_command import StubCommand
+from paxos_rsm.dev.stubs import OwnStubs
 from paxos_rsm.dev.terminal import STDIN, is_background_job
 from paxos_rsm.dev.worker_process import DevWorker
 
@@ -31,16 +33,18 @@ class Reloader:
     A spare worker always waits with the server already imported, so a reload pays only for the user's own imports.
     """
 
-    def __init__(self, machine_name: str, folder: DevFolder, port: DevPort) -> None:
-        self._machine_name = machine_name
+    def __init__(self, machine_name: str, folder: DevFolder, port: DevPort, stub_command: str) -> None:
+        """``stub_command`` is the value of ``--generate``, and empty without that option."""
         self._folder = folder
         self._port = port
+        self._stubs = StubCommand(stub_command) if stub_command else OwnStubs(folder.stubs)
+        self._start_worker = partial(DevWorker, machine_name, folder, stub_command)
         self._sources = find_sources()
         """The files as the current worker gets them. Any difference from these causes a reload."""
-        self._spare = DevWorker(machine_name, folder)
+        self._spare = self._start_worker()
 
     def run_forever(self) -> NoReturn:
-        """Only an exception ends this: KeyboardInterrupt, or PortUnavailable if another program took the port."""
+        """Only an exception ends this: KeyboardInterrupt, PortUnavailable or FolderDeleted."""
         saved: set[Path] = set()
         while True:
             self._prepare_sources(saved)
@@ -54,20 +58,17 @@ class Reloader:
 
     def _prepare_sources(self, saved: set[Path]) -> None:
         """Renews the stubs, and makes sure that the next worker imports no old bytecode."""
-        generated = renew_stubs(self._sources, saved, self._folder.stubs)
-        if generated:
-            print(f"generated {', '.join(map(str, generated))}")
-        for stub in generated:
-            if stub.suffix == ".py":  # our own output must not cause another reload
-                self._sources[stub] = stub.stat().st_mtime_ns
-        for path in (*saved, *generated):
+        renewed = self._stubs.renew(self._sources, saved)
+        generated = changed_paths(self._sources, renewed)
+        self._sources = renewed  # so the new stubs cause no further reload
+        for path in saved | generated:
             _delete_bytecode(path)
 
     def _serve_until_save(self) -> set[Path]:
         """Lets the spare worker serve, and kills it after the next save. Returns the changed files."""
         with _restoring_terminal(), closing(self._spare) as worker:
             worker.serve(self._port.open())
-            self._spare = DevWorker(self._machine_name, self._folder)
+            self._spare = self._start_worker()
             latest = self._wait_for_save(worker)
         saved = changed_paths(self._sources, latest)
         self._sources = latest
@@ -77,6 +78,7 @@ class Reloader:
         """Returns the sources once they have changed and two scans agree, because an editor saves in several steps."""
         previous = self._sources
         while True:
+            self._folder.check_exists()
             self._refuse_calls_if_ended(worker)
             began_s = time.monotonic()
             latest = find_sources()
@@ -99,7 +101,8 @@ class Reloader:
 
 def _delete_bytecode(source: Path) -> None:
     """Python compares only the size and the second of a change, so it could miss a quick second save."""
-    Path(cache_from_source(str(source))).unlink(missing_ok=True)
+    with suppress(OSError):  # there is none, or it belongs to another user
+        os.remove(cache_from_source(str(source)))
 
 
 @contextmanager

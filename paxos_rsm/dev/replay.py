@@ -63,6 +63,7 @@ class JournalReplay:
             if self._code_version != UNVERSIONED:
                 self._announce(self._code_version)
         self._stalls.note_end()
+        self._runner.forget_exception()  # or the next query would show it
         journal.replace(entries)
         self._say_changes(entries)
         return entries

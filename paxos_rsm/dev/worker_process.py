@@ -5,6 +5,7 @@ import socket
 import subprocess
 from contextlib import suppress
 
+from paxos_rsm.dev.descendants import Descendants, kill_with_descendants
 from paxos_rsm.dev.folder import DevFolder
 from paxos_rsm.util.interpreter import module_command
 
@@ -16,10 +17,10 @@ class DevWorker:
     when the pair closes, so it never outlives the reloader.
     """
 
-    def __init__(self, machine_name: str, folder: DevFolder) -> None:
+    def __init__(self, machine_name: str, folder: DevFolder, stub_command: str) -> None:
         self._control, workers_end = socket.socketpair()
         with workers_end:
-            arguments = [machine_name, str(folder.path), str(workers_end.fileno())]
+            arguments = [machine_name, str(folder.path), stub_command, str(workers_end.fileno())]
             self._process = subprocess.Popen(
                 [*module_command("paxos_rsm.dev.worker"), *arguments],
                 pass_fds=[workers_end.fileno()],
@@ -35,9 +36,9 @@ class DevWorker:
         return self._process.poll()
 
     def close(self) -> None:
-        """Kills the worker without asking, because it may hang in a method or wait in a debugger."""
-        self._process.kill()
-        self._process.wait()
+        """Kills the worker, and ends the processes that the user's code has started."""
+        if self.exit_status() is None:  # a worker that has exited has terminated them itself
+            kill_with_descendants(self._process, Descendants(self._process.pid))
         self._control.close()
 
 

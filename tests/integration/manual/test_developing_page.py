@@ -2,9 +2,11 @@
 
 import re
 from contextlib import closing
+from zipfile import ZipFile
 
 import pytest
 
+from paxos_rsm.testing import PortHolder
 from tests.integration.cli.dev_session import dev_session
 from tests.integration.manual.reader import Reader
 from tests.manual import ROOT, all_blocks
@@ -37,3 +39,21 @@ def test_the_terminal_shows_what_the_page_does(tmp_path):
         dev.edit("seats.proto", "guest = 2;", "guest = 2; int32 row = 3;")
         assert "generated seats_pb2.py\n" in dev.until("serving")
         assert dev.call("/Seats/Hold", number=5, row=1) == {"number": 5, "row": 1}
+
+
+@pytest.mark.timeout(300)
+def test_the_packaged_project_is_served_checked_and_built(tmp_path):
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take(1)[0])) as reader:
+        reader.environment["PYTHONPATH"] = str(tmp_path / "src")  # the effect of `pip install -e .`
+        reader.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
+        reader.read("docs/build/developing.md", begin="## A packaged project")
+        assert "warning" not in reader.cluster_output.read_text()
+        reader.stop_cluster()
+
+        reader.type("python -m hatchling build -t wheel")
+        with ZipFile(next(tmp_path.glob("dist/*.whl"))) as wheel:
+            assert {"shop/service.py", "shop/v1/stock_pb2_grpc.py"} < set(wheel.namelist())
+
+        service = tmp_path / "src/shop/service.py"
+        service.write_text(service.read_text().replace("request.count", "request.amount"))
+        assert '"Item" has no attribute "amount"' in reader.run("mypy --strict src")[1]

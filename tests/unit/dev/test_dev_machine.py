@@ -342,3 +342,12 @@ def test_the_first_exception_of_a_replay_has_its_traceback_after_other_differenc
         book(dev, slot, number=number)
     start(edited(Book=lambda _, request, __: Room(number=1 // request.number)))
     assert printed().count("Traceback") == 1
+
+
+def test_a_query_does_not_show_the_exception_of_a_replayed_command(start, printed):
+    failing = edited(Book=lambda *_: 1 / 0, Look=no_side_effects(lambda *_: Room()))
+    book(start(failing), 1)
+    dev = start(failing)
+    printed()
+    ask(dev)
+    assert "ZeroDivisionError" not in printed()

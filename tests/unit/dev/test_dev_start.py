@@ -1,5 +1,6 @@
 """What ``paxos-rsm dev`` refuses before it starts a worker, and which files it watches."""
 
+import errno
 import signal
 import socket
 from contextlib import closing
@@ -42,3 +43,29 @@ def test_environments_and_hidden_files_are_not_watched():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).touch()
     assert sorted(map(str, sources.find_sources())) == watched
+
+
+def test_a_linked_folder_is_watched_once_unless_it_overlaps_a_watched_one(tmp_path, monkeypatch):
+    for name in ("project/own/a.py", "shared/b.proto", "beside.py"):
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).touch()
+    Path("shared/back").symlink_to("../project")
+    monkeypatch.chdir("project")
+    links = {"first": "../shared", "second": "../shared", "above": "..", "inside": "own", "broken": "nowhere"}
+    for name, target in links.items():
+        Path(name).symlink_to(target)
+    assert sorted(map(str, sources.find_sources())) == ["first/b.proto", "own/a.py"]
+
+
+@pytest.mark.parametrize("host", ["localhost", "::1", "127.0.0.1:2379", "127.0.0"])
+def test_a_host_must_be_an_ipv4_address(host):
+    assert "IPv4" in refused("dev", "a:B", f"--host={host}")
+    assert not list(Path().iterdir())
+
+
+def test_an_address_of_another_computer_is_named(monkeypatch):
+    def bind(address):
+        raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+
+    monkeypatch.setattr("paxos_rsm.dev.port.bind", bind)
+    assert "--host" in refused("dev", "a:B", "--host=127.0.0.2", code=1)

@@ -1,5 +1,7 @@
 """Which stubs ``paxos-rsm dev`` writes, with the real protoc."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -51,10 +53,59 @@ def test_after_an_error_the_old_stubs_stay_and_the_next_save_tries_again(capfd):
     Path("parts").mkdir()
     Path("parts/later.proto").write_text('syntax = "proto3";')
     assert renewed("parts/later.proto") == ["s_pb2.py"]
-    assert "parts/later.proto has no stubs" in capfd.readouterr().out
+    assert "stubs of parts/later.proto are not renewed" in capfd.readouterr().out
 
 
 def test_without_grpcio_tools_the_user_is_told(monkeypatch, capsys):
     monkeypatch.setattr(stubs, "find_spec", lambda _: None)
     assert renewed() == []
     assert "pip install grpcio-tools" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_stubs_are_named_as_by_protoc_and_renewed():
+    Path("s.proto").rename("my-shop.v1.proto")
+    Path("other").mkdir()
+    Path("other/v1_pb2.py").touch()
+    assert renewed() == ["my_shop/v1_pb2.py", "my_shop/v1_pb2_grpc.py"]
+    Path("my-shop.v1.proto").write_text(PROTO.replace("A(", "B("))
+    assert renewed("my-shop.v1.proto") == ["my_shop/v1_pb2.py", "my_shop/v1_pb2_grpc.py"]
+
+
+@pytest.mark.slow
+def test_a_proto_can_import_an_installed_one(tmp_path_factory, monkeypatch):
+    installed = tmp_path_factory.mktemp("site-packages")
+    (installed / "money.proto").write_text('syntax = "proto3";')
+    monkeypatch.syspath_prepend(installed)
+    Path("s.proto").write_text(f'{PROTO} import "money.proto";')
+    assert renewed() == BOTH
+
+
+@pytest.mark.slow
+def test_stubs_whose_line_ends_git_has_converted_are_renewed(capsys):
+    renewed()
+    for path in map(Path, BOTH):
+        path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+    assert rename_method("B") == BOTH
+    assert "warning" not in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_stubs_that_appear_in_a_subfolder_while_dev_runs_are_renewed():
+    Path("shop").mkdir()
+    proto = Path("s.proto").rename("shop/s.proto")
+    assert renewed() == []
+    protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", "--python_out=.", str(proto)]
+    subprocess.run(protoc, check=True)
+    assert renewed("shop/s_pb2.py") == []
+    proto.write_text(PROTO.replace("A(", "B("))
+    assert renewed(proto) == ["shop/s_pb2.py"]
+
+
+def test_a_proto_whose_stubs_lie_elsewhere_is_left_to_the_user(capsys):
+    Path("generated").mkdir()
+    Path("generated/s_pb2.py").touch()
+    assert renewed() == []
+    assert capsys.readouterr().out == ""
+    assert rename_method("B") == []
+    assert "--generate" in capsys.readouterr().out
