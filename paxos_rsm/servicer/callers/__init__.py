@@ -6,4 +6,5 @@
     front              a user's grpcio server forwards its calls in the same way
     failover_channel   FailoverChannel sends them as plain gRPC calls, without a session
     failover           its rules for retries
+    failed_call        its own errors
 """

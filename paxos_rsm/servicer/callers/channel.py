@@ -70,7 +70,7 @@ class ServiceChannel:
         """Returns a function that fails with UNIMPLEMENTED."""
 
         def refuse(*_arguments: Any, **_options: Any) -> NoReturn:
-            raise rpc_error(StatusCode.UNIMPLEMENTED, calls.NO_STREAMS)
+            raise rpc_error(StatusCode.UNIMPLEMENTED, calls.NO_UPLOADS)
 
         return refuse
 

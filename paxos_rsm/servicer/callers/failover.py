@@ -8,24 +8,24 @@ The attempt                                          The call
 was short, and the method needs its full time        tries the same member again, with all its time
 has the trailer that forbids retries                 raises the error unchanged
 has given a response, or names a delay for retries   raises
-has a code in ``FAILURES``                           goes to the next member
-has any other code                                   raises
+has a code outside ``FAILURES``, and was not busy    raises
+completes the round that began at a busy member      raises the refusal of the busy member
+has failed in any other way                          goes to the next member
 ===================================================  ===============================================
 """
 
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Generator
 from enum import Enum, auto
 from typing import Any
 
 import grpc
 
-from paxos_rsm.servicer.callers.channel import rpc_error
-from paxos_rsm.servicer.messages.calls import NO_RETRY, NOT_EXECUTED, PUSHBACK, SHORT_ATTEMPT
+from paxos_rsm.servicer.callers.failed_call import failed_call
+from paxos_rsm.servicer.messages.calls import NO_RETRY, NOT_EXECUTED, PUSHBACK, SHORT_ATTEMPT, USE_ANOTHER
 from paxos_rsm.util.structs import record
-from paxos_rsm.wire.codes import StatusCode
 
 __tracebackhide__ = True  # pytest: show the line that has called the stub
 
@@ -45,30 +45,41 @@ REFUSALS = (
 """Codes that tell a caller that its command has not run."""
 
 
-class MemberOrder:
-    """Remembers where the calls of a channel begin, so that only the first ones wait for a member that has failed."""
+class KnownMembers:
+    """What the calls of one channel have learned about its members, so that only the first calls pay for that."""
 
     def __init__(self, count: int) -> None:
         self.count = count
         self.first = 0
+        """The member at which new calls begin."""
+        self.slow_paths: set[str] = set()
+        """The methods that have refused a short attempt. An intercepted channel makes a new stub for each call."""
+
+    def after(self, member: int) -> int:
+        return (member + 1) % self.count
 
     def move_past(self, failed: int) -> int:
         """Returns the member after one that has failed. New calls no longer begin at the failed one."""
-        following = (failed + 1) % self.count
+        following = self.after(failed)
         if self.first == failed:
             self.first = following
         return following
 
 
+@record
 class StubMethod:
-    """A method of a stub, with grpcio's function for each member."""
+    """A method of a stub."""
 
-    def __init__(self, functions: list[Any], members: MemberOrder, *, is_stream: bool) -> None:
-        self.functions = functions
-        self.members = members
-        self.is_stream = is_stream
-        self.needs_full_time = is_stream
+    path: str
+    functions: list[Any]
+    """grpcio's function for each member."""
+    members: KnownMembers
+    is_stream: bool
+
+    @property
+    def needs_full_time(self) -> bool:
         """Whether silence says nothing about a member, as in a watch or a method with ``@not_replicated``."""
+        return self.is_stream or self.path in self.members.slow_paths
 
 
 @record
@@ -90,6 +101,7 @@ class _AfterFailure(Enum):
     RETRY_WITH_FULL_TIME = auto()
     RAISE_UNCHANGED = auto()
     RAISE = auto()
+    RAISE_BUSY = auto()
     NEXT_MEMBER = auto()
 
 
@@ -116,6 +128,9 @@ class _CallAttempts:
         """The timeout of the latest attempt."""
         self._failures = 0
         self._may_have_run = False
+        self._busy_refusal: grpc.RpcError | None = None
+        """The first refusal of a busy member."""
+        self._busy_member = 0
         self._error: grpc.RpcError | None = None
         """What the call raises if no further attempt begins."""
 
@@ -146,20 +161,27 @@ class _CallAttempts:
             if self._error is None:
                 raise
             reason = f"an earlier attempt may have run, and no other can follow: {closed}"
-            raise rpc_error(StatusCode.CANCELLED, reason, NO_RETRY) from None
+            raise failed_call(grpc.StatusCode.CANCELLED, reason, NO_RETRY) from None
 
     def note_failure(self, error: Any) -> float:
         """Returns the seconds to wait before the next attempt. Raises the call's error if a retry cannot help."""
+        if self._busy_refusal is None and _is_busy(error):
+            self._busy_refusal = error
+            self._busy_member = self._member
         match self._after_failure(error):
             case _AfterFailure.RETRY_WITH_FULL_TIME:
-                self._method.needs_full_time = True
+                self._method.members.slow_paths.add(self._method.path)
                 return 0
             case _AfterFailure.RAISE_UNCHANGED:
                 raise error
             case _AfterFailure.RAISE:
                 raise self._without_denial(error)
+            case _AfterFailure.RAISE_BUSY:
+                self._note_effect(error)
+                raise self._without_denial(self._busy_refusal)
             case _AfterFailure.NEXT_MEMBER:
                 self._error = self._without_denial(error)
+                self._note_effect(error)
                 return self._move_on(error)
 
     def _after_failure(self, error: Any) -> _AfterFailure:
@@ -170,9 +192,11 @@ class _CallAttempts:
             return _AfterFailure.RAISE_UNCHANGED
         if self.has_response or trailers.get(PUSHBACK):
             return _AfterFailure.RAISE
-        if error.code() in FAILURES:
-            return _AfterFailure.NEXT_MEMBER
-        return _AfterFailure.RAISE
+        if error.code() not in FAILURES and not _is_busy(error):
+            return _AfterFailure.RAISE
+        if self._busy_refusal is not None and self._method.members.after(self._member) == self._busy_member:
+            return _AfterFailure.RAISE_BUSY
+        return _AfterFailure.NEXT_MEMBER
 
     def _without_denial(self, error: Any) -> Any:
         """Returns the error of an attempt, or UNAVAILABLE if that error would deny an earlier attempt's effect."""
@@ -182,12 +206,14 @@ class _CallAttempts:
             return error
         details = (error.details() or "").replace(NOT_EXECUTED, "")
         reason = f"an earlier attempt may have run. The last got {code.name}: {details}"
-        return rpc_error(StatusCode.UNAVAILABLE, reason)
+        return failed_call(grpc.StatusCode.UNAVAILABLE, reason)
+
+    def _note_effect(self, error: Any) -> None:
+        if not _is_refusal(error):
+            self._may_have_run = True
 
     def _move_on(self, error: Any) -> float:
         """Chooses the next member, and returns the seconds to wait. The call pauses after each full round."""
-        if not _is_refusal(error):
-            self._may_have_run = True
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
             self._short_attempt_s *= 2
         members = self._method.members
@@ -200,6 +226,13 @@ class _CallAttempts:
 def _is_refusal(error: Any) -> bool:
     """Whether a member says that it has not executed the attempt."""
     return (error.details() or "").startswith(NOT_EXECUTED)
+
+
+def _is_busy(error: Any) -> bool:
+    """Whether a member has refused the attempt for its own load, which the others may not have."""
+    if error.code() is not grpc.StatusCode.RESOURCE_EXHAUSTED or not _is_refusal(error):
+        return False
+    return bool(error.details().endswith(USE_ANOTHER))
 
 
 # ---- one loop for each kind of channel and each kind of method ---------------------------------------------
@@ -225,17 +258,46 @@ async def response_async(call: KeyedCall) -> Any:
             await asyncio.sleep(attempts.note_failure(error))
 
 
-def responses(call: KeyedCall) -> Iterator[Any]:
+class StreamCancellation:
+    """Lets any thread cancel a blocking stream. No attempt begins afterwards, although grpcio reports CANCELLED.
+
+    Each of the two threads first writes its attribute, and then reads the other's. So at least one of them ends an
+    attempt that begins at the same time.
+    """
+
+    def __init__(self) -> None:
+        self._is_cancelled = False
+        self._stream: Any = None
+        """grpcio's call of the latest attempt."""
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        _cancel(self._stream)
+
+    def watch(self, stream: Any) -> None:
+        self._stream = stream
+        self.raise_if_cancelled()
+
+    def raise_if_cancelled(self) -> None:
+        if self._is_cancelled:
+            raise failed_call(grpc.StatusCode.CANCELLED, "the caller has cancelled the stream")
+
+
+def responses(call: KeyedCall, cancellation: StreamCancellation) -> Generator[Any, None, None]:
     attempts = _CallAttempts(call)
     while True:
+        cancellation.raise_if_cancelled()
         attempts.plan_next()
         stream = attempts.send()
         try:
+            cancellation.watch(stream)
             for each in stream:
                 attempts.has_response = True
                 yield each
+                cancellation.raise_if_cancelled()
             return
         except grpc.RpcError as error:
+            cancellation.raise_if_cancelled()
             time.sleep(attempts.note_failure(error))
         finally:
             _cancel(stream)

@@ -8,7 +8,8 @@ import math
 import os
 import random
 import uuid
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import cycle
 from typing import Any
@@ -16,7 +17,7 @@ from typing import Any
 import grpc
 
 from paxos_rsm.servicer.callers import failover
-from paxos_rsm.servicer.callers.failover import KeyedCall, MemberOrder, StubMethod
+from paxos_rsm.servicer.callers.failover import KeyedCall, KnownMembers, StreamCancellation, StubMethod
 from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
 
 __tracebackhide__ = True  # pytest: show the line that has called the stub
@@ -32,7 +33,11 @@ class FailoverChannel:
 
     A call is repeated after UNAVAILABLE, DEADLINE_EXCEEDED and CANCELLED, until its ``timeout``. No attempt begins
     after 45 s. If it then raises one of these, its command may have run once. A stream is a generator, and fails over
-    only until its first response. A method with :func:`not_replicated` is never repeated for being slow.
+    only until its first response. A method with :func:`not_replicated` is never repeated for being slow. If a
+    member is busy, each other member is tried once.
+
+    With blocking channels, unary methods have ``with_call``, streams have ``cancel``, and ``grpc.intercept_channel``
+    works.
 
     :param channels: a grpcio channel to each service port or front. You close them yourself. With those of
         ``grpc.aio``, await the calls.
@@ -42,22 +47,23 @@ class FailoverChannel:
         self._channels = list(channels) if hasattr(channels, "__iter__") else []
         self._is_async = _are_async(self._channels)
         random.SystemRandom().shuffle(self._channels)  # spreads the callers
-        self._members = MemberOrder(len(self._channels))
+        self._members = KnownMembers(len(self._channels))
         self._turns = cycle(range(len(self._channels)))
         """The members for the calls that take a stream."""
 
     def unary_unary(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
         """Returns the function that calls a method. The constructor of a stub uses this."""
         functions = [each.unary_unary(*arguments, **options) for each in self._channels]
-        method = StubMethod(functions, self._members, is_stream=False)
-        finish = failover.response_async if self._is_async else failover.response
-        return partial(_call, method, finish)
+        method = StubMethod(_path_in(*arguments, **options), functions, self._members, is_stream=False)
+        if self._is_async:
+            return partial(_call, method, failover.response_async)
+        return _BlockingMethod(method)
 
     def unary_stream(self, *arguments: Any, **options: Any) -> Callable[..., Any]:
         """Like :meth:`unary_unary`, for a method that streams its responses."""
         functions = [each.unary_stream(*arguments, **options) for each in self._channels]
-        method = StubMethod(functions, self._members, is_stream=True)
-        finish = failover.responses_async if self._is_async else failover.responses
+        method = StubMethod(_path_in(*arguments, **options), functions, self._members, is_stream=True)
+        finish = failover.responses_async if self._is_async else _BlockingStream
         return partial(_call, method, finish)
 
     def stream_unary(self, *arguments: Any, **options: Any) -> Any:
@@ -80,6 +86,11 @@ def _are_async(channels: list[Any]) -> bool:
             "[grpc.insecure_channel(address)]. For a Client, use a ServiceChannel"
         )
     return kinds.pop()
+
+
+def _path_in(method: str, *_arguments: Any, **_options: Any) -> str:
+    """Returns the path among the arguments with which a stub asks a channel for a function."""
+    return method
 
 
 def _call(
@@ -115,6 +126,43 @@ def _with_one_key(metadata: Iterable[Any]) -> tuple[Any, ...]:
             keys.append(value)
     key = keys[0] if keys else uuid.uuid4().hex
     return (IDEMPOTENCY_KEY, key), *others
+
+
+class _BlockingMethod:
+    """A unary method of a blocking stub. ``grpc.intercept_channel`` needs its ``with_call``."""
+
+    def __init__(self, method: StubMethod) -> None:
+        self._method = method
+
+    def __call__(self, *arguments: Any, **options: Any) -> Any:
+        return _call(self._method, failover.response, *arguments, **options)
+
+    def with_call(self, *arguments: Any, **options: Any) -> Any:
+        """Returns the response, and grpcio's call of the attempt that has succeeded."""
+        functions = [each.with_call for each in self._method.functions]
+        return _call(replace(self._method, functions=functions), failover.response, *arguments, **options)
+
+
+class _BlockingStream(Generator[Any, None, None]):
+    """A generator of responses that any thread can cancel, like a stream of grpcio.
+
+    The inner generator does not refer to this object, so dropping the stream ends it at once.
+    """
+
+    def __init__(self, call: KeyedCall) -> None:
+        self._cancellation = StreamCancellation()
+        self._responses = failover.responses(call, self._cancellation)
+
+    def send(self, value: None) -> Any:
+        return self._responses.send(value)
+
+    def throw(self, *arguments: Any) -> Any:
+        return self._responses.throw(*arguments)
+
+    def cancel(self) -> bool:
+        """Ends the stream, and returns True. Reading it then raises CANCELLED, unless it had already ended."""
+        self._cancellation.cancel()
+        return True
 
 
 class _RoundRobinMethod:

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from paxos_rsm._proto.servicer_pb2 import ServiceCall
 from paxos_rsm.machines.base import Position
-from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, Metadatum, metadata_of
+from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, Metadatum, headers_of, metadata_of
 from paxos_rsm.wire.codes import StatusCode
 
 
@@ -108,10 +108,7 @@ class ServiceContext(FirstContext):
 
     def set_trailing_metadata(self, metadata: Iterable[tuple[str, str | bytes]]) -> None:
         """Sets the trailers of a failure. If they exceed 4 KiB or one is invalid, the failure is sent without them."""
-        self.trailers = [
-            ServiceCall.Header(key=key, value=value.encode() if isinstance(value, str) else value)
-            for key, value in metadata
-        ]
+        self.trailers = headers_of(metadata)
 
     def abort_with_status(self, status: Any) -> NoReturn:
         """Fails the call with a ``grpc.Status``, such as the result of ``grpc_status.rpc_status.to_status``."""

@@ -142,6 +142,11 @@ class ServiceSchema:
 
         self.methods = {path: method for path, method in self.served.items() if not method.is_stream}
         """The served unary methods, which the terms declare unless they are retired."""
+        if not self.methods and (self.served or self.unreplicated or self.unserved_paths):
+            raise TypeError(
+                "a replicated service needs a unary command or query, but this class has only streams and methods "
+                "with @not_replicated. Move the code that changes the state to a command"
+            )
         if not self.methods:
             raise TypeError(
                 f"derive the class from a generated servicer too, and implement a unary method. {NO_PROTO_PLUS}"

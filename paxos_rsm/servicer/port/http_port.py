@@ -139,7 +139,9 @@ class _ConnectCall:
         left_s = deadline - time.monotonic()
         if left_s <= 0:
             raise StatusError(StatusCode.DEADLINE_EXCEEDED, TOO_LATE)
-        return self._channel.call(self._method.path, message, left_s if left_s < math.inf else None, metadata)
+        call = self._channel.call(self._method.path, message, left_s if left_s < math.inf else None, metadata)
+        call.body_allocation = self._request.connection.incoming
+        return call
 
     async def _read_message(self, body_bytes_max: int) -> bytes:
         """Returns the request as serialized protobuf."""

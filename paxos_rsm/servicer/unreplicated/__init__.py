@@ -7,7 +7,14 @@ know nothing of it. Members and the tester share these modules::
     context    the method's ``context`` and ``self``
     commands   derives the idempotency keys of its commands, and counts their outcomes
     failure    decides the status of a failed call
+    callbacks  what ``context.add_callback`` collects
     link       the interface to the caller and to the state
 
-Only a member uses ``threads``, which gives each call a thread, and ``thread_link``, which implements the link there.
+Only a member uses the others::
+
+    threads      gives each call a thread
+    thread_link  implements the link, by passing each step to the event loop
+    stopping     ends the calls when the member stops
+    garbage      frees the reference cycles that methods leave behind
+    new_fields   warns of fields that are lost during an upgrade
 """

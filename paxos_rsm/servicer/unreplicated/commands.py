@@ -22,11 +22,7 @@ NO_UNDO = "the call has ended, and a retry with its idempotency key would rely o
 
 
 class CallCommands:
-    """The client behind ``context.channel`` in one call.
-
-    A command counts as executed from the moment it is sent, until its outcome proves that it was not. So
-    :attr:`may_have_run` is never False by mistake.
-    """
+    """The client behind ``context.channel`` in one call. It keeps that call's progress up to date."""
 
     def __init__(self, link: CallLink, method_path: str, callers_key: str | bytes) -> None:
         """``callers_key`` is empty if the call has no idempotency key."""
@@ -35,25 +31,12 @@ class CallCommands:
         self._callers_key = callers_key
         self._derived_keys: Counter[str] = Counter()
         """Number of keys so far, by the path of the command."""
-        self._maybe_executed = 0
-
-    @property
-    def has_key(self) -> bool:
-        return bool(self._callers_key)
-
-    @property
-    def may_have_run(self) -> bool:
-        """Whether any command of this call may have been executed."""
-        return self._maybe_executed > 0
-
-    @property
-    def caller_expects_retry(self) -> bool:
-        """Whether the caller is prepared to call again after an outage, although commands may have run."""
-        return self.has_key or self._link.has_responded
+        self._progress = link.progress
+        self._progress.has_key = bool(callers_key)
 
     def next_key(self, command_path: str) -> str | None:
         """Returns the key for the next call of a command, or None if it gets none. Raises grpc.RpcError by rule 3."""
-        if not self.has_key or self._link.has_responded:
+        if not self._progress.has_key or self._progress.has_responded:
             return None
         if self._link.may_be_cleaning_up():
             raise rpc_error(StatusCode.CANCELLED, NO_UNDO)
@@ -61,16 +44,16 @@ class CallCommands:
         return f"{self._callers_key!s} {self._method_path} {self._derived_keys[command_path]}"
 
     def submit(self, command: bytes, timeout_s: float | None) -> bytes:
-        self._maybe_executed += 1
+        self._progress.maybe_executed += 1
         try:
             result = self._link.submit(command, timeout_s)
         except UnknownOutcome:
             raise
         except ClientError:
-            self._maybe_executed -= 1
+            self._progress.maybe_executed -= 1
             raise
         if result in UNEXECUTED_RESULTS:
-            self._maybe_executed -= 1
+            self._progress.maybe_executed -= 1
         return result
 
     def query(self, request: bytes, wait_s: float = 0, timeout_s: float | None = None) -> bytes:

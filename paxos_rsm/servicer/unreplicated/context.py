@@ -8,7 +8,15 @@ import grpc
 
 from paxos_rsm.servicer.callers.channel import ServiceChannel, declare_commands
 from paxos_rsm.servicer.machine.context import ContextMisused, ServiceContext
-from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, Metadatum, key_in
+from paxos_rsm.servicer.messages.calls import (
+    CALLER,
+    IDEMPOTENCY_KEY,
+    Metadatum,
+    can_send,
+    headers_of,
+    key_in,
+    metadata_of,
+)
 from paxos_rsm.servicer.messages.schema import schema_of
 from paxos_rsm.servicer.unreplicated.commands import CallCommands
 from paxos_rsm.servicer.unreplicated.link import CallLink
@@ -22,10 +30,11 @@ NO_STATE = (
 class CallContext(ServiceContext):
     """The ``context`` of a method with :func:`not_replicated`. Use it in type annotations.
 
-    It also has ``abort``, ``abort_with_status``, ``set_code``, ``set_details`` and ``set_trailing_metadata``.
+    It has all methods of ``grpc.ServicerContext`` except ``auth_context``, ``peer_identities`` and
+    ``peer_identity_key``. Instead of those, use :func:`caller_of`.
     """
 
-    _OFFERS = "See paxos_rsm.grpcio.CallContext"
+    _OFFERS = "For the caller's identity, use caller_of. See paxos_rsm.grpcio.CallContext"
 
     def __init__(
         self, service: type, path: str, link: CallLink, metadata: Iterable[Any], caller: str | None
@@ -33,13 +42,22 @@ class CallContext(ServiceContext):
         super().__init__(())
         self._link = link
         self._sent = _visible_metadata(metadata, caller)
-        self._commands = CallCommands(link, path, key_in(self._sent))
-        self.channel = cast("grpc.Channel", _CallChannel(service, self._commands, self._sent))
+        self._has_sent_initial_metadata = False
+        commands = CallCommands(link, path, key_in(self._sent))
+        self.channel = cast("grpc.Channel", _CallChannel(service, commands, self._sent))
         """A channel for blocking stubs of this service, which also reaches its :func:`private` methods."""
+
+    # ---- the caller ----------------------------------------------------------------------------------------
 
     def invocation_metadata(self) -> tuple[Metadatum, ...]:
         """Returns all metadata of the call, such as a token. Only the class's ``metadata_keys`` reach the log."""
         return self._sent
+
+    def peer(self) -> str:
+        """Returns the caller's address, such as ``ipv4:127.0.0.1:50412``."""
+        return self._link.peer()
+
+    # ---- the end of the call -------------------------------------------------------------------------------
 
     def is_active(self) -> bool:
         """Whether the caller still waits. Once this is False, commands fail if the call has an idempotency key."""
@@ -55,14 +73,72 @@ class CallContext(ServiceContext):
         self._link.note_deadline_seen()
         return self._link.time_remaining()
 
+    def add_callback(self, callback: Callable[[], object]) -> bool:
+        """Calls ``callback`` in another thread when the call ends. Returns False instead if it has already ended.
+
+        Once the callbacks have started, commands fail if the call has an idempotency key, as after :meth:`is_active`.
+        """
+        return self._link.add_callback(callback)
+
+    def cancel(self) -> None:
+        """Ends the call with CANCELLED, and tells clients not to retry it. Any thread may call this.
+
+        The method runs on until its next wait. Its commands fail if the call has an idempotency key.
+        """
+        self._link.cancel()
+
+    # ---- the response --------------------------------------------------------------------------------------
+
+    def send_initial_metadata(self, initial_metadata: Iterable[tuple[str, str | bytes]]) -> None:
+        """Sends the headers of the response now.
+
+        :raises ValueError: they were already sent, exceed 4 KiB, or have an invalid name or value.
+        """
+        if self._has_sent_initial_metadata or self._link.progress.has_responded:
+            raise ValueError("initial metadata can be sent only once, and only before the first response")
+        try:
+            headers = headers_of(initial_metadata)
+        except TypeError:
+            raise ValueError(
+                "the initial metadata is invalid; give pairs of a name, and text or bytes"
+            ) from None
+        if not can_send(headers):
+            raise ValueError("the initial metadata exceeds 4 KiB, or has an invalid name or value")
+        self._has_sent_initial_metadata = True
+        self._link.send_initial_metadata(metadata_of(headers))
+
+    def set_trailing_metadata(self, metadata: Iterable[tuple[str, str | bytes]]) -> None:
+        """Sets the trailers of a success or a failure. If they exceed 4 KiB or one is invalid, none is sent.
+
+        A success omits those whose names begin with ``grpc-``.
+        """
+        super().set_trailing_metadata(metadata)
+
+    def set_details(self, details: str | bytes) -> None:
+        """Sets the message of a failure. It also takes the bytes that :meth:`details` returns."""
+        super().set_details(details.decode(errors="replace") if isinstance(details, bytes) else details)
+
+    def code(self) -> grpc.StatusCode | None:
+        """Returns the code of the failure that was set, or None."""
+        return grpc.StatusCode[self.status.name] if self.status else None
+
+    def details(self) -> bytes | None:
+        """Returns the message that was set, or None. As in grpcio, it is bytes."""
+        return self.message.encode(errors="replace") or None
+
+    def trailing_metadata(self) -> tuple[Metadatum, ...] | None:
+        """Returns the trailers that were set, or None."""
+        return metadata_of(self.trailers) or None
+
+    def set_compression(self, compression: grpc.Compression) -> None:
+        """Does nothing, because members never compress responses."""
+
+    def disable_next_message_compression(self) -> None:
+        """Does nothing, because members never compress responses."""
+
     def retry_on_change(self) -> NoReturn:
         """Raises an error, because only a query can wait for a change."""
         raise ContextMisused("only a query can wait for a change. Call one through context.channel")
-
-
-def commands_of(context: CallContext) -> CallCommands:
-    """Returns the commands of a call. It is a function, because the public names of a context belong to its users."""
-    return context._commands  # noqa: SLF001
 
 
 def _visible_metadata(sent: Iterable[Any], caller: str | None) -> tuple[Metadatum, ...]:
@@ -107,17 +183,23 @@ class _CallChannel(ServiceChannel):
 
 
 class WithoutState:
-    """The ``self`` of such a method. It has only the class's functions, because a default would look like state."""
+    """The ``self`` of such a method. It has the class's functions, and ``cluster_version``.
 
-    __slots__ = ("service",)
+    It has no other attribute of the class, because a default value would look like state.
+    """
 
-    def __init__(self, service: type) -> None:
+    __slots__ = ("link", "service")
+
+    def __init__(self, service: type, link: CallLink) -> None:
         object.__setattr__(self, "service", service)
+        object.__setattr__(self, "link", link)
 
     def __getattribute__(self, name: str) -> Any:
         service = object.__getattribute__(self, "service")
         if name == "__class__":  # super() checks it
             return service
+        if name == "cluster_version":
+            return object.__getattribute__(self, "link").cluster_version()
         attribute = getattr_static(service, name, None)
         if isfunction(attribute) or isinstance(attribute, staticmethod | classmethod):
             return attribute.__get__(self, service)

@@ -17,7 +17,7 @@ from enum import Enum, auto
 from paxos_rsm.errors import ClientError, UnknownOutcome
 from paxos_rsm.servicer.machine.context import ServiceContext
 from paxos_rsm.servicer.messages import calls
-from paxos_rsm.servicer.unreplicated.commands import CallCommands
+from paxos_rsm.servicer.unreplicated.link import CallProgress
 from paxos_rsm.wire.codes import StatusCode, StatusError
 
 PARTLY = "some commands of this call may have been executed, and then a step failed: "
@@ -46,21 +46,28 @@ def kind_of_failure(code: StatusCode, details: str, cause: BaseException | None)
     return FailureKind.DECISION
 
 
-def error_for_caller(kind: FailureKind, context: ServiceContext, commands: CallCommands) -> StatusError:
-    """Returns the status for the failure in ``context``, by the table above."""
-    code = context.status
-    details = context.message.removeprefix(calls.NOT_EXECUTED)
+def status_for_caller(
+    kind: FailureKind, code: StatusCode, details: str, progress: CallProgress
+) -> tuple[StatusCode, str]:
+    """Returns the code and the details of a failed call, by the table above."""
+    details = details.removeprefix(calls.NOT_EXECUTED)
     match kind:
-        case FailureKind.REFUSAL if commands.may_have_run:
-            code = StatusCode.UNKNOWN
-            details = PARTLY + details
-        case FailureKind.OUTAGE if commands.may_have_run:
-            code = StatusCode.UNAVAILABLE if commands.caller_expects_retry else StatusCode.UNKNOWN
-            details = PARTLY + details
+        case FailureKind.REFUSAL if progress.may_have_run:
+            return StatusCode.UNKNOWN, PARTLY + details
+        case FailureKind.OUTAGE if progress.may_have_run:
+            code = StatusCode.UNAVAILABLE if progress.caller_expects_retry else StatusCode.UNKNOWN
+            return code, PARTLY + details
         case FailureKind.OUTAGE:
-            code = StatusCode.UNAVAILABLE
+            return StatusCode.UNAVAILABLE, details
+        case _:
+            return code, details
+
+
+def error_for_caller(kind: FailureKind, context: ServiceContext, progress: CallProgress) -> StatusError:
+    """Returns the failure in ``context`` as its caller gets it, with its trailers."""
+    code, details = status_for_caller(kind, context.status, context.message, progress)
     failure = calls.fitted_failure(code, details, context.trailers)
-    return calls.error_of(failure, forbids_retry=commands.has_key and _is_final(kind, code))
+    return calls.error_of(failure, forbids_retry=progress.has_key and _is_final(kind, code))
 
 
 def _is_final(kind: FailureKind, code: StatusCode) -> bool:

@@ -4,7 +4,36 @@ from abc import ABC, abstractmethod
 from typing import NoReturn
 
 from paxos_rsm.servicer.callers.channel import rpc_error
+from paxos_rsm.servicer.messages.calls import Metadatum
+from paxos_rsm.servicer.unreplicated.callbacks import Callback, EndCallbacks
 from paxos_rsm.wire.codes import StatusCode
+
+CANCELLED_BY_METHOD = "the method has cancelled the call"
+
+
+class CallProgress:
+    """What one call has done so far. That decides whether its caller may call again.
+
+    A command counts as executed from before it is sent, until its outcome proves that it was not. So
+    :attr:`may_have_run` is never False by mistake, in whichever thread it is read.
+    """
+
+    def __init__(self) -> None:
+        self.has_key = False
+        """Whether the caller has sent an idempotency key."""
+        self.has_responded = False
+        """Whether a response of a stream has left for the caller."""
+        self.maybe_executed = 0
+        """Number of commands that count as executed."""
+
+    @property
+    def may_have_run(self) -> bool:
+        return self.maybe_executed > 0
+
+    @property
+    def caller_expects_retry(self) -> bool:
+        """Whether the caller is prepared to call again after an outage, although commands may have run."""
+        return self.has_key or self.has_responded
 
 
 class CallLink(ABC):
@@ -18,11 +47,13 @@ class CallLink(ABC):
     """
 
     def __init__(self) -> None:
+        self.progress = CallProgress()
+        self.success_trailers: tuple[Metadatum, ...] = ()
+        """Set when the method has succeeded."""
         self.has_seen_end = False
         """Whether the method has learned that the call is over."""
-        self.has_responded = False
-        """Whether a response has left for the caller."""
         self._has_seen_deadline = False
+        self._callbacks = EndCallbacks()
 
     # ---- the transport -------------------------------------------------------------------------------------
 
@@ -42,12 +73,31 @@ class CallLink(ABC):
     def query(self, request: bytes, wait_s: float = 0, timeout_s: float | None = None) -> bytes:
         """Executes a query and returns its result, like ``Client.query``."""
 
+    @abstractmethod
+    def cluster_version(self) -> int:
+        """Returns the state's ``cluster_version``. A later command finds this version or a higher one."""
+
+    @abstractmethod
+    def peer(self) -> str:
+        """Returns the caller's address, as gRPC writes it."""
+
+    @abstractmethod
+    def send_initial_metadata(self, metadata: tuple[Metadatum, ...]) -> None:
+        """Sends the headers of the response. Does nothing if the call is over."""
+
+    @abstractmethod
+    def cancel(self) -> None:
+        """Ends the call with CANCELLED and forbids a retry, unless it is over. The method has then seen the end.
+
+        It must not wait for anything, because a command may call it.
+        """
+
     def is_over(self) -> bool:
         """Whether the caller has stopped waiting. The method may not have learned that yet."""
         return self.time_remaining() == 0
 
     def note_response(self) -> None:
-        self.has_responded = True
+        self.progress.has_responded = True
 
     # ---- what the method has learned -----------------------------------------------------------------------
 
@@ -56,6 +106,20 @@ class CallLink(ABC):
 
     def note_deadline_seen(self) -> None:
         self._has_seen_deadline = True
+
+    def add_callback(self, callback: Callback) -> bool:
+        """Returns False if the call has ended, which the method thereby learns."""
+        is_added = self._callbacks.add(callback)
+        if not is_added:
+            self.note_end_seen()
+        return is_added
+
+    def take_callbacks(self) -> list[Callback]:
+        """Returns the callbacks to run at the end of the call, but only once. They tell the method of that end."""
+        callbacks = self._callbacks.close()
+        if callbacks:
+            self.note_end_seen()
+        return callbacks
 
     def may_be_cleaning_up(self) -> bool:
         """Whether the method has learned of the end, or has asked for a deadline that has now passed.

@@ -9,8 +9,9 @@ from typing import Any
 from paxos_rsm.servicer.callers.channel import ServiceError, rpc_error
 from paxos_rsm.servicer.machine.context import ContextMisused, MethodEnded
 from paxos_rsm.servicer.machine.dispatch import RAISED
+from paxos_rsm.servicer.messages.calls import Metadatum, can_send, metadata_of
 from paxos_rsm.servicer.messages.schema import UserMethod, wrong_message
-from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState, commands_of
+from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState
 from paxos_rsm.servicer.unreplicated.failure import error_for_caller, kind_of_failure
 from paxos_rsm.servicer.unreplicated.link import CallLink
 from paxos_rsm.util.protobuf import DECODE_ERRORS
@@ -43,10 +44,11 @@ def run_unreplicated(
         log.exception("%s raised an exception", method.path)
         _record_exception(context, error)
     if not context.status:
+        link.success_trailers = _success_trailers(method, context)
         return
     if kind is None:
         kind = kind_of_failure(context.status, context.message, cause=None)
-    raise error_for_caller(kind, context, commands_of(context))
+    raise error_for_caller(kind, context, link.progress)
 
 
 def _responses(
@@ -57,7 +59,7 @@ def _responses(
         argument = map(partial(_parsed, method), iter(link.read, None))
     else:
         argument = _parsed(method, request)
-    function = getattr(WithoutState(service), method.name)
+    function = getattr(WithoutState(service, link), method.name)
     result = function(argument, context)
     if method.is_stream:
         yield from result
@@ -76,6 +78,17 @@ def _serialized(method: UserMethod, response: Any) -> bytes:
     if not isinstance(response, method.response_type):
         raise wrong_message(f"{method.name} must give {method.response_type.__name__}", response)
     return response.SerializeToString()
+
+
+def _success_trailers(method: UserMethod, context: CallContext) -> tuple[Metadatum, ...]:
+    # gRPC's own trailers describe a failure. With error details beside OK, `rpc_status.from_call` raises.
+    trailers = [each for each in context.trailers if not each.key.startswith("grpc-")]
+    if not can_send(trailers):
+        log.warning(
+            "dropped the trailers of %s, which exceed 4 KiB or have an invalid name or value", method.path
+        )
+        return ()
+    return metadata_of(trailers)
 
 
 def _record_stub_error(context: CallContext, error: ServiceError) -> None:

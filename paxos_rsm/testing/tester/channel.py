@@ -1,7 +1,7 @@
 """The channel that a ServiceTester gives to stubs."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 from paxos_rsm.servicer.callers.channel import ServiceChannel, rpc_error
 from paxos_rsm.servicer.messages import calls
@@ -31,7 +31,7 @@ class TesterChannel(ServiceChannel):
         """Supports a stream of requests only for a method with ``@not_replicated``."""
         method = schema_of(self._service).unreplicated.get(path)
         if method is None:
-            return super().stream_unary()
+            return _refuse_stream
         if method.is_stream:
             return self.unary_stream(path)
         return self.unary_unary(path)
@@ -58,3 +58,8 @@ class TesterChannel(ServiceChannel):
         if self._caller_name:
             return [(calls.CALLER, self._caller_name), *listed]
         return listed
+
+
+def _refuse_stream(*_arguments: Any, **_options: Any) -> NoReturn:
+    """Fails as at a member, where the method is the cause, and not the channel."""
+    raise rpc_error(StatusCode.UNIMPLEMENTED, calls.NO_STREAMS)

@@ -4,7 +4,6 @@ import asyncio
 import gc
 import json
 import weakref
-from contextlib import contextmanager
 from functools import partial
 from queue import SimpleQueue
 from threading import Event
@@ -13,86 +12,21 @@ from types import SimpleNamespace
 import grpc
 import httpx
 import pytest
-from anyio.from_thread import start_blocking_portal
 
-from paxos_rsm import Client, Server, ServerConfig, errors
+from paxos_rsm import Client, errors
 from paxos_rsm.api.embedded_client import EmbeddedClient
 from paxos_rsm.grpcio import FailoverChannel, ServiceChannel, caller_of
-from paxos_rsm.testing import PortHolder, ServiceTester
+from paxos_rsm.testing import ServiceTester
 from paxos_rsm.wire.server_call import ServerCall
+from tests.integration.services import desks
 from tests.integration.services.bank import CHANNEL_OPTIONS
+from tests.integration.services.desks import KEY, error_of, leave, status_of
 from tests.integration.services.fronts import front
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.desk import Desk, DeskStub, Slip
 from tests.unit.cli.helpers import refused, run
 
-KEY = [("idempotency-key", "k")]
-
-
-@contextmanager
-def running_member(folder):
-    with PortHolder() as holder, start_blocking_portal() as portal:
-        address, peers, nobody = (f"127.0.0.1:{port}" for port in holder.take(3))
-        urls = {"listen_client_urls": (f"http://{address}",), "listen_peer_urls": (f"http://{peers}",)}
-        server = Server(ServerConfig("n1", data_dir=str(folder), **urls), machine := Desk())
-        with (
-            portal.wrap_async_context_manager(server),
-            grpc.insecure_channel(address, CHANNEL_OPTIONS) as channel,
-        ):
-            eventually(lambda: status_of(DeskStub(channel).Drop, Slip()) == "OK", "first command")
-            stop = partial(portal.start_task_soon, server.stop, TIMEOUT_S)
-            yield SimpleNamespace(
-                address=address,
-                nobody=nobody,
-                channel=channel,
-                stub=DeskStub(channel),
-                machine=machine,
-                stop=stop,
-            )
-
-
-@pytest.fixture
-def member(tmp_path):
-    with running_member(tmp_path / "data") as each:
-        yield each
-
-
-@pytest.fixture
-def tester():
-    tester = ServiceTester(Desk)
-    return SimpleNamespace(stub=DeskStub(tester.channel()), machine=tester.machine)
-
-
-@pytest.fixture(params=["member", "tester"])
-def desk(request):
-    return request.getfixturevalue(request.param)
-
-
-@pytest.fixture
-def script(monkeypatch):
-    """A decorator for the body of all marked methods. That also gets a stub on ``context.channel``."""
-    return lambda body: monkeypatch.setattr(
-        "tests.support.desk.script",
-        lambda request, context: body(request, context, DeskStub(context.channel)),
-    )
-
-
-def error_of(function, *arguments, **options):
-    with pytest.raises(grpc.RpcError) as raised:
-        function(*arguments, **options)
-    return raised.value
-
-
-def status_of(function, *arguments, **options):
-    try:
-        function(*arguments, **options)
-    except grpc.RpcError as error:
-        return error.code().name
-    return "OK"
-
-
-def leave(stream):
-    (getattr(stream, "cancel", None) or stream.close)()
+member, tester, desk, script = desks.member, desks.tester, desks.desk, desks.script
 
 
 def test_all_four_kinds(desk, script):

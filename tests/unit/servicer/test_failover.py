@@ -288,3 +288,94 @@ def test_only_a_failure_that_a_key_keeps_forbids_retries(result, key, pushback):
     with pytest.raises(StatusError) as raised:
         calls.response_of(result, call_of(ADD, key))
     assert [value for name, value in raised.value.trailers if name == calls.PUSHBACK] == pushback
+
+
+BUSY = rpc_error(StatusCode.RESOURCE_EXHAUSTED, "not executed: too many calls; use another one")
+
+
+@pytest.mark.parametrize(
+    ("script", "attempts", "outcome"),
+    [
+        ([BUSY, OK], 2, "OK"),
+        ([BUSY, NO_LEADER, OK], 3, "OK"),
+        ([BUSY], 3, "RESOURCE_EXHAUSTED"),
+        ([BUSY, NO_LEADER], 3, "RESOURCE_EXHAUSTED"),
+        ([NO_LEADER, BUSY], 4, "RESOURCE_EXHAUSTED"),
+        ([BUSY, BUSY, LOST], 3, "UNAVAILABLE"),
+        ([LOST, BUSY], 4, "UNAVAILABLE"),
+        ([BUSY, OWN_FAILURES[0]], 2, "NOT_FOUND"),
+        (
+            [rpc_error(StatusCode.RESOURCE_EXHAUSTED, "not executed: the table is full")],
+            1,
+            "RESOURCE_EXHAUSTED",
+        ),
+        ([rpc_error(StatusCode.RESOURCE_EXHAUSTED, "no stock; use another one")], 1, "RESOURCE_EXHAUSTED"),
+    ],
+)
+def test_after_a_busy_member_each_other_one_is_tried_once(members, script, attempts, outcome):
+    result = members.add(*script)
+    assert (len(members.attempts), "OK" if result == 1 else result.code().name) == (attempts, outcome)
+    assert len({each.member for each in members.attempts[-3:]}) == min(attempts, 3)
+    assert len({dict(each.metadata)[calls.IDEMPOTENCY_KEY] for each in members.attempts}) == 1
+
+
+def test_a_stream_leaves_a_busy_member_only_before_its_first_response(members):
+    assert members.follow([BUSY], [Entry(cents=1), BUSY], [Entry(cents=2)]) == [Entry(cents=1), BUSY]
+
+
+@pytest.fixture
+def blocking(monkeypatch):
+    return Members(monkeypatch, is_async=False)
+
+
+@pytest.mark.parametrize("when", ["before the first read", "as an attempt begins", "after a response"])
+def test_a_cancelled_stream_makes_no_further_attempt(blocking, when):
+    steps = [Entry(cents=1), Entry(cents=2)]
+    stream = blocking.stub.Follow(Entry())
+    blocking.script = [lambda: stream.cancel() and steps] if when == "as an attempt begins" else [steps]
+    if when == "after a response":
+        next(stream)
+    if when != "as an attempt begins":
+        stream.cancel()
+    with pytest.raises(grpc.RpcError) as raised:
+        next(stream)
+    assert raised.value.code().name == "CANCELLED"
+    if when == "before the first read":
+        assert not blocking.attempts
+    else:
+        assert (len(blocking.attempts), steps[-1]) == (1, "cancelled")
+
+
+@pytest.mark.parametrize("end", ["close", "throw", "drop"])
+def test_a_stream_is_still_a_generator(blocking, end):
+    steps = [Entry(cents=1), Entry(cents=2)]
+    blocking.script = [steps]
+    stream = blocking.stub.Follow(Entry())
+    assert stream.send(None).cents == 1
+    if end == "close":
+        stream.close()
+    elif end == "throw":
+        with pytest.raises(KeyError):
+            stream.throw(KeyError())
+    else:
+        del stream
+    assert steps[-1] == "cancelled"
+
+
+def test_an_interceptor_gets_the_channels_own_error_as_a_finished_call():
+    script, seen = [LOST, REFUSALS[0]], []
+
+    def with_call(*_arguments, **_options):
+        raise script.pop(0)
+
+    class Noting(grpc.UnaryUnaryClientInterceptor):
+        def intercept_unary_unary(self, continuation, details, request):
+            outcome = continuation(details, request)
+            outcome.add_done_callback(lambda call: seen.append((call.done(), call.exception().code().name)))
+            return outcome
+
+    member = SimpleNamespace(unary_unary=lambda *_, **__: SimpleNamespace(with_call=with_call))
+    channel = grpc.intercept_channel(FailoverChannel([member, member]), Noting())
+    with pytest.raises(grpc.RpcError, match="earlier attempt"):
+        channel.unary_unary(ADD)(b"")
+    assert seen == [(True, "UNAVAILABLE")]

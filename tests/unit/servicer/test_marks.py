@@ -1,15 +1,16 @@
 """What ``@not_replicated`` and ``@private`` mean for a class, and what ``self`` offers in a marked method."""
 
 from functools import singledispatchmethod, wraps
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
-from paxos_rsm.grpcio import ServiceMachine, not_replicated, private
+from paxos_rsm.grpcio import ServiceChannel, ServiceMachine, not_replicated, private
 from paxos_rsm.servicer.machine.terms import decode_terms
 from paxos_rsm.servicer.messages.schema import schema_of
 from paxos_rsm.testing import ServiceTester
-from tests.support.desk import Desk, DeskStub, Slip
+from tests.support.desk import Desk, DeskStub, Slip, stubs
 from tests.support.till import logged_terms, noticed
 
 
@@ -106,3 +107,15 @@ def test_the_log_names_a_forgotten_mark(caplog):
     with pytest.raises(grpc.RpcError, match=r"context\.channel"):
         DeskStub(ServiceTester(forgetful).channel()).Drop(Slip())
     assert "@not_replicated" in caplog.text
+
+
+def test_a_class_with_only_such_methods_is_told_that_it_needs_a_command():
+    methods = {"Both": not_replicated(echo()), "dump": Desk.dump, "load": Desk.load}
+    with pytest.raises(TypeError, match="needs a unary command"):
+        type("Chat", (ServiceMachine, stubs.DeskServicer), methods)()
+
+
+def test_a_refused_upload_names_its_cause():
+    client = SimpleNamespace(submit=None)
+    with pytest.raises(grpc.RpcError, match="this channel cannot"):
+        DeskStub(ServiceChannel(client)).Up(iter([]))

@@ -189,3 +189,40 @@ async def test_a_client_is_not_slow_while_the_server_delays_its_bytes():
     assert not story.ended
     await story.checks(2 * SLOW_CHECKS)
     assert story.ended == [("j", TOO_SLOW)]
+
+
+async def test_a_protected_request_keeps_its_memory_and_lets_others_begin():
+    story = Story(at_once_mb=4)
+    first, _ = story.ask("a", 3), story.ask("b", 3)
+    await story.turns()
+    first.protect()
+    await story.turns()
+    assert (story.admitted, story.pool.large_bytes // MB) == (["a", "b"], 6)
+
+
+async def test_a_protection_lasts_only_so_long_in_a_shortage_even_if_the_method_pauses():
+    story = Story()
+    request = story.ask("a", 60)
+    request.protect()
+    await story.checks(2 * module.METHOD_CHECKS)
+    story.ask("w", 60)
+
+    def pause():
+        if not story.ended:
+            request.unprotect()
+            request.protect()
+
+    await story.checks(module.METHOD_CHECKS, pause)
+    assert not story.ended
+    await story.checks(2 * SLOW_CHECKS, pause)
+    assert (story.ended, story.admitted) == ([("a", TOO_SLOW)], ["a", "w"])
+
+
+async def test_a_request_whose_method_waits_for_a_client_is_not_protected():
+    story = Story()
+    request = story.ask("a", 60)
+    request.protect()
+    request.unprotect()
+    story.ask("w", 60)
+    await story.checks(2 * SLOW_CHECKS)
+    assert story.ended == [("a", TOO_SLOW)]
