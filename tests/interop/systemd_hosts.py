@@ -1,6 +1,6 @@
 """Debian machines that boot a real systemd, with its journal, sshd and Prometheus. They run under systemd-nspawn.
 
-Unlike those of ``computers.py``, they play no program. They have the manual's addresses, on a switch in a network
+Unlike those of ``computers.py``, they play no program. They have loopback addresses, on a switch in a network
 namespace that reaches no other network. All their mounts and processes are in namespaces too, and end with the test's
 process. Outside, they need only a temporary cgroup below that of the test.
 """
@@ -12,6 +12,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.integration.deployment.namespaces import SUBNET
 from tests.integration.waiting import eventually
 from tests.interop.programs import Unavailable, command, debian_image, wheels
 
@@ -19,7 +20,7 @@ PACKAGES = (
     *("systemd-sysv", "dbus", "openssh-server", "openssh-client"),
     *("python3-venv", "prometheus", "curl"),
 )
-ADDRESSES = {"db1": "10.0.0.1", "db2": "10.0.0.2", "db3": "10.0.0.3", "db4": "10.0.0.4", "admin": "10.0.0.9"}
+ADDRESSES = {"db1": f"{SUBNET}.1", "db2": f"{SUBNET}.2", "db3": f"{SUBNET}.3", "admin": f"{SUBNET}.9"}
 TYPING_S_MAX = 600
 """Seconds after which typed commands count as hung, as an ``until`` loop of the manual can."""
 BOOT_S_MAX = 180
@@ -86,11 +87,12 @@ class SystemdHost:
             f"link add {port} type veth peer name eth0 netns {self._process.pid}",
             f"link set {port} master switch up",
         )
+        in_network = "nsenter", f"--target={self._process.pid}", "--net"
+        subprocess.run([*in_network, "sysctl", "-qw", "net.ipv4.conf.eth0.route_localnet=1"], check=True)
         _ip(
             self._process.pid,
-            "link set lo up",
-            f"address add {ADDRESSES[self._name]}/24 dev eth0",
-            "link set eth0 up",
+            *("link set lo up", "address delete 127.0.0.1/8 dev lo", "address add 127.0.0.1/32 dev lo"),
+            *(f"address add {ADDRESSES[self._name]}/24 dev eth0", "link set eth0 up"),
         )
         self._process.stdin.write(b"\n")
         self._process.stdin.flush()

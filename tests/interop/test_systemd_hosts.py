@@ -1,4 +1,7 @@
-"""The deployment pages and the runbook, as written, on machines with a real systemd, journal, ssh and Prometheus."""
+"""The deployment pages and the runbook, as written, on machines with a real systemd, journal, ssh and Prometheus.
+
+Only the addresses differ.
+"""
 
 import json
 import re
@@ -10,6 +13,7 @@ from contextlib import closing
 
 import pytest
 
+from tests.integration.deployment.namespaces import SUBNET
 from tests.integration.services.bank import release
 from tests.integration.waiting import eventually
 from tests.interop.deployment_pages import (
@@ -29,7 +33,7 @@ from tests.interop.deployment_pages import (
     runbook,
 )
 from tests.interop.programs import Unavailable
-from tests.interop.systemd_hosts import SystemdHosts
+from tests.interop.systemd_hosts import ADDRESSES, SystemdHosts
 from tests.manual import ROOT, blocks
 
 pytestmark = pytest.mark.timeout(1800)
@@ -48,6 +52,7 @@ class Admin(Operator):
         self.home = hosts["admin"].path("/root")
 
     def type(self, lines, code=0):
+        lines = re.sub(r"10\.0\.0(?=\.\d)", SUBNET, lines)
         return self.hosts["admin"].type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
 
     def deploy_the_store(self):
@@ -136,7 +141,7 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     replace = runbook("A machine or disk is lost")[0]
     for members, name in enumerate(SERVERS[1:], 2):
         add = "\n".join([inline("paxos-rsm member add"), *replace.splitlines()[1:]])
-        admin.type(add.replace("db2", name).replace("10.0.0.2", f"10.0.0.{members}"))
+        admin.type(re.sub(r"10\.[\d.]+", ADDRESSES[name], add).replace("db2", name))
         admin.wait_for(VOTERS, f"{members}\n")
     admin.wait_until_well()
 

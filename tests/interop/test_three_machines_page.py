@@ -1,4 +1,8 @@
-"""The deployment guide and its emergency procedures, as written, on four machines. Only the addresses differ."""
+"""The deployment guide and its emergency procedures, as written, on four machines. Only the addresses differ.
+
+It runs the blocks of operate/deploy.md, operate/deploy-a-service.md, operate/several-clusters.md and
+operate/upgrades.md. systemd is played here, and real in test_systemd_hosts.py.
+"""
 
 import os
 import re
