@@ -1,4 +1,4 @@
-"""Creates the gRPC services of a server, and lists their methods. ``client_ports.py`` offers them to clients."""
+"""Creates the gRPC services of a server, and lists their methods. ``ports/`` offers them to clients."""
 
 from collections.abc import Collection, Mapping
 
@@ -19,8 +19,8 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.server.client_budget import client_budget
 from paxos_rsm.server.in_process_clients import InProcessClients
-from paxos_rsm.server.listening import client_budget
 from paxos_rsm.server.monitoring.audit_log import AuditLog
 from paxos_rsm.server.monitoring.busiest import Busiest
 from paxos_rsm.server.monitoring.overview import OverviewBuilder
@@ -75,7 +75,9 @@ class ServiceMonitors:
 def build_services(parts: ServerParts) -> ApiServices:
     """Creates the services.
 
-    The replica notifies its watchers in the order in which they were added, so the order of these steps matters.
+    Most services watch the replica for a new leader or an installed snapshot, and are notified in the order of their
+    creation. ``identities`` comes first, so that no other sees a token that a snapshot has ended. The health service
+    comes after all that execute calls, so that they are ready when it reports that the server serves.
     """
     config, replica, hosting = parts.config, parts.replica, parts.hosting
     tuning = config.tuning
@@ -102,11 +104,21 @@ def build_services(parts: ServerParts) -> ApiServices:
     admin = AdminService(replica, hosting, config, parts.identity, identities)
     admin.method_paths = port.method_paths if port else []
     return ApiServices(
-        queries, etcd, sessions, health_service, admin, port, in_process, busiest, slow, client_budget(tuning)
+        queries=queries,
+        etcd=etcd,
+        sessions=sessions,
+        health=health_service,
+        admin=admin,
+        port=port,
+        in_process=in_process,
+        busiest=busiest,
+        slow_requests=slow,
+        budget=client_budget(tuning),
     )
 
 
 def build_monitoring(parts: ServerParts, services: ApiServices) -> ServiceMonitors:
+    """Creates the sampler and the overview. The overview registers itself with the peers and the admin service."""
     config, replica = parts.config, parts.replica
     figures = parts.hosting.figures(replica)
     samples = Sampler(services.queries, figures, config.directory, services.etcd.methods, services.budget)

@@ -17,7 +17,7 @@ from paxos_rsm.etcd.gateway.gateway_calls import from_json
 from paxos_rsm.etcd.gateway.gateway_http import STREAM_OBJECT_BYTES_MAX
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.bootstrap.machine_loading import load_store
-from paxos_rsm.server.listening import client_budget
+from paxos_rsm.server.client_budget import client_budget
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
 from paxos_rsm.wire.memory_budget import ALLOCATION_BYTES, TOO_MANY, Allocation

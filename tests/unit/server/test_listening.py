@@ -13,8 +13,8 @@ from h2.events import DataReceived, PingReceived, StreamEnded
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.server import listening
-from paxos_rsm.server.listening import client_server, require_free
+from paxos_rsm.server.ports import listening
+from paxos_rsm.server.ports.listening import client_server, require_free
 from paxos_rsm.util.os import resources
 from paxos_rsm.wire.server_call import RpcMethod
 from tests.stage import simulated

@@ -167,7 +167,7 @@ async def test_waiting_commands_have_limited_memory():
 
 @pytest.mark.parametrize("path", [ADD, GET])
 async def test_calls_with_large_responses_wait_for_memory_before_they_run(path, monkeypatch):
-    monkeypatch.setattr("paxos_rsm.server.listening.ANSWERS_BYTES_MIN", 0)
+    monkeypatch.setattr("paxos_rsm.server.client_budget.ANSWERS_BYTES_MIN", 0)
     runs = []
     async with staged(Till(runs.append), results_bytes_max=64 * 1024) as stage:  # enough for two responses
         await call(stage, path, reply_bytes=200_000)

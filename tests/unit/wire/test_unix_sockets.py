@@ -12,7 +12,7 @@ from paxos_rsm.client.transport.connections import open_channel
 from paxos_rsm.client.transport.endpoints import parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.server.listening import client_server, require_free
+from paxos_rsm.server.ports.listening import client_server, require_free
 from paxos_rsm.util.tls.tls import Tls
 from paxos_rsm.wire import unix_sockets
 from paxos_rsm.wire.bind import bind

@@ -19,7 +19,7 @@ from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.peer_tls import PeerTls
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.server.tls_setup import peer_tls
+from paxos_rsm.server.tls.contexts import peer_tls
 from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, RpcError, StatusCode, TlsMismatch
 from tests.support.certificates import Authority
 from tests.unit.core.transport.helpers import free_ports, hello_of, make_peer, start, until

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.api.pace import Pace
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.server.listening import client_budget
+from paxos_rsm.server.client_budget import client_budget
 from paxos_rsm.wire import memory_budget as module
 from paxos_rsm.wire.memory_budget import Allocation
 from tests.stage import simulated, until

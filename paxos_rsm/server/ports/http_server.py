@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING
 from paxos_rsm.api.methods import status_of_error
 from paxos_rsm.config import ports_of
 from paxos_rsm.etcd.services import EtcdServices
-from paxos_rsm.server.http_calls import NO_GATEWAY, NO_GRPC_WEB, HttpCalls, is_grpc_web
-from paxos_rsm.server.listening import cannot_listen, highest_for_clients
 from paxos_rsm.server.monitoring.monitoring import Monitoring
+from paxos_rsm.server.ports.http_calls import NO_GATEWAY, NO_GRPC_WEB, HttpCalls, is_grpc_web
+from paxos_rsm.server.ports.listening import cannot_listen, highest_for_clients
 from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.bind import bind

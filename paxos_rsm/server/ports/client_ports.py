@@ -14,11 +14,11 @@ from paxos_rsm.server.api_services import (
     method_table,
     service_port_table,
 )
-from paxos_rsm.server.http_calls import HttpCalls
-from paxos_rsm.server.http_server import HttpServer
-from paxos_rsm.server.listening import client_server
 from paxos_rsm.server.monitoring.monitoring import Monitoring
-from paxos_rsm.server.tls_setup import service_tls
+from paxos_rsm.server.ports.http_calls import HttpCalls
+from paxos_rsm.server.ports.http_server import HttpServer
+from paxos_rsm.server.ports.listening import client_server
+from paxos_rsm.server.tls.contexts import service_tls
 from paxos_rsm.wire.http1.origins import Origins
 from paxos_rsm.wire.inner_channel import InnerChannel
 from paxos_rsm.wire.rpc_server import RpcServer
@@ -44,6 +44,9 @@ class ClientPorts:
     no more methods by HTTP than by gRPC.
     """
 
+    _of_callers: RpcServer
+    """The gRPC server of the service port. It exists only with ``--listen-service-urls``."""
+
     def __init__(
         self, parts: ServerParts, services: ApiServices, monitors: ServiceMonitors, tls: PortTls | None
     ) -> None:
@@ -61,7 +64,8 @@ class ClientPorts:
             methods = {**methods, **users_methods}
             http_calls = HttpCalls(services.port, parts.config, self._own_urls())
             if parts.config.listen_service_urls:
-                self.servers.append(self._bind_service_port(services.port, users_methods, http_calls))
+                self._of_callers = self._bind_service_port(services.port, users_methods, http_calls)
+                self.servers.append(self._of_callers)
 
         self.http = self._make_http_server(http_calls)
         self.grpc = client_server(parts.config, methods, self.http.connect, tls, services.budget)
@@ -89,8 +93,7 @@ class ClientPorts:
 
     def _connect_caller_by_http(self, http_calls: HttpCalls) -> asyncio.Protocol:
         """Returns the protocol for an HTTP connection at the service port."""
-        service_server = self.servers[0]
-        return self.http.connect_to(http_calls.answer, partial(InnerChannel, service_server))
+        return self.http.connect_to(http_calls.answer, partial(InnerChannel, self._of_callers))
 
     def _make_http_server(self, http_calls: HttpCalls | None) -> HttpServer:
         config, etcd = self._parts.config, self._services.etcd

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from paxos_rsm.api.methods import Methods, status_of_error
-from paxos_rsm.config import ServerConfig, Tuning, ports_of
+from paxos_rsm.config import ServerConfig, ports_of
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.checks import own_address
 from paxos_rsm.util.addresses import socket_path
@@ -24,7 +24,7 @@ from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.socket_end import Fallback
 from paxos_rsm.wire.tls_listener import PortTls
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxos_rsm.server.listening")  # operators filter by this name
 
 MIB = 1024 * 1024
 
@@ -46,18 +46,6 @@ FEW_DESCRIPTORS = (
     "file descriptors run out: at the limit, new connections of clients are refused. Raise the limit (ulimit -n, "
     "LimitNOFILE in systemd), or find the clients that keep so many connections open"
 )
-ANSWERS_BYTES_MIN = 64 * MIB
-"""Minimum limit for the answers of all clients, however low the limit for one session is."""
-
-
-def client_budget(tuning: Tuning) -> MemoryBudget:
-    """Returns the memory budget for all clients together, derived from the settings for one stream."""
-    return MemoryBudget(
-        requests_bytes=tuning.pending_bytes_max,
-        at_once_bytes=tuning.large_requests_bytes,
-        answers_bytes=max(8 * tuning.results_bytes_max, ANSWERS_BYTES_MIN),
-        events_bytes=32 * tuning.watch_stream_bytes_max,
-    )
 
 
 def client_server(
