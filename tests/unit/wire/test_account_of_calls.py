@@ -153,3 +153,11 @@ async def test_a_client_whose_requests_wait_to_be_unpacked_is_not_slow(stage, mo
     await turns()
     assert core.packed, "some have not had their turn"
     assert len(core.streams) == 200
+
+
+async def test_unread_responses_with_trailers_stay_within_the_budget(stage):
+    stage.client("deaf", "/Hold", [prefixed(b"")] * 20)
+    for call in stage.begun:
+        call.answer_with_trailers(bytes(MIB), [(b"cost", b"1")])
+    assert BUDGET_BYTES < stage.budget.answers.size_bytes < BUDGET_BYTES + 2 * MIB
+    assert all(call.is_over for call in stage.begun)
