@@ -32,7 +32,7 @@ class StubCommand:
     def __init__(self, command: str) -> None:
         self._command = command
         self._compiled: ProtoTexts | None = None
-        """The protos at the start of the last run. None before the first run, and after a failure."""
+        """The protos at the start of the last run. None if the next save must run the command in any case."""
 
     def renew(self, sources: Sources, saved: Collection[Path]) -> Sources:
         """Runs the command if that is due. Returns the sources as they are afterwards."""
@@ -41,7 +41,10 @@ class StubCommand:
             return sources
         for _ in range(RUNS_MAX):
             self._compile(protos)
+            before = sources
             sources = find_sources()
+            if _is_stub_deleted(sources, before):
+                self._compiled = None  # another program may have deleted it after the command wrote it
             latest = _read_protos(sources)
             if latest == protos:
                 return sources
@@ -67,8 +70,8 @@ def _read_protos(sources: Sources) -> ProtoTexts:
     return texts
 
 
-def _is_stub_deleted(sources: Sources, saved: Collection[Path]) -> bool:
-    deleted = [path for path in saved if path not in sources]
+def _is_stub_deleted(sources: Sources, earlier: Collection[Path]) -> bool:
+    deleted = [path for path in earlier if path not in sources]
     return any(path.name.endswith(MODULE_SUFFIXES) for path in deleted)
 
 

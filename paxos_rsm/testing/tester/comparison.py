@@ -17,7 +17,7 @@ __tracebackhide__ = True  # pytest: show the line of the test, because the error
 
 T = TypeVar("T")
 
-DIFFERS = "two instances differ: the code is not deterministic, or instances share state, such as a mock"
+DIFFERS = "two instances differ: the code is not deterministic, or instances share state, such as a global or a mock"
 RELOADED = (
     "a reloaded instance differs: dump and load lose something, instances share a class attribute, or equal states "
     "give different dumps, as with pickle"

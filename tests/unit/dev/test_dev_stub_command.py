@@ -50,6 +50,14 @@ def test_after_a_failure_any_save_tries_again(capfd):
     assert [runs_after("code.py"), runs_after("code.py")] == [1, 0]
 
 
+def test_after_a_stub_has_vanished_during_a_run_any_save_tries_again():
+    for name in ("s_pb2.py", "cleaning"):
+        Path(name).touch()
+    runs_after = counted("touch s_pb2.py; if test -e cleaning; then rm cleaning s_pb2.py; fi")
+    assert [runs_after(), runs_after("code.py"), runs_after("code.py")] == [1, 1, 0]
+    assert Path("s_pb2.py").exists()
+
+
 @pytest.mark.parametrize("status", [0, 1])
 def test_a_proto_that_changes_during_a_run_causes_another(status):
     runs_after = counted(f"if grep -q first s.proto; then echo second > s.proto; exit {status}; fi")
