@@ -53,6 +53,7 @@ def test_a_burst_waits_for_working_methods(member, script, checks, monkeypatch, 
     monkeypatch.setattr(memory_budget, "METHOD_CHECKS", 1_000_000)
     # Only a working method is under test, and not a client that a busy machine slows down.
     monkeypatch.setattr(memory_budget, "SLOW_CHECKS", 50)
+    monkeypatch.setattr("paxos_rsm.wire.http1.http_connection.LASTING_S", 0)
     may_end = Event()
 
     @script
