@@ -116,13 +116,14 @@ def test_an_ended_stream_cleans_up_unless_a_retry_would_repeat_that(
     assert ("later" in member.machine.texts) == (later_command == "OK")
 
 
-def test_a_method_that_outlasts_the_grace_does_not_hide_its_command(member, script):
+@pytest.mark.parametrize("grace_s", [0.1, 0])
+def test_a_method_that_outlasts_the_grace_does_not_hide_its_command(member, script, grace_s):
     may_end = Event()
     script(lambda request, _, own: own.Put(request) and may_end.wait(TIMEOUT_S) and request)
     call = member.stub.One.future(Slip())
     eventually(lambda: member.machine.texts, "command")
     try:
-        member.stop(0.1).result(TIMEOUT_S)
+        member.stop(grace_s).result(TIMEOUT_S)
     finally:
         may_end.set()
     assert call.code().name == "UNKNOWN"
