@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
+from threading import get_ident
 from typing import Any, TypeVar
 
 from paxos_rsm.api.embedded_client import STOPPED, EmbeddedClient
@@ -27,6 +28,10 @@ from paxos_rsm.wire.metadata import encode_metadata
 from paxos_rsm.wire.server_call import ServerCall
 
 SHUTTING_DOWN = "this server is shutting down"
+WOULD_DEADLOCK = (
+    "context.channel cannot be used in the thread of the member's event loop. If this is the cleanup of a generator, "
+    "close that generator in its method, for example with contextlib.closing"
+)
 
 T = TypeVar("T")
 
@@ -57,6 +62,7 @@ class ThreadLink(CallLink):
         super().__init__()
         self.call = call
         self._member = member
+        self._loop_thread = get_ident()
         self._is_cancelled = False
         """Set by :meth:`cancel`, before the event loop ends the call."""
         # Only the event loop uses the following.
@@ -114,6 +120,8 @@ class ThreadLink(CallLink):
         loop = self._member.queries.loop
         if loop.is_closed():  # an embedded server has stopped, and its program goes on
             self.raise_end()
+        if get_ident() == self._loop_thread:  # the garbage collector runs `finally` blocks in any thread
+            raise RuntimeError(WOULD_DEADLOCK)
         return asyncio.run_coroutine_threadsafe(step(), loop).result()
 
     # ---- on the event loop ---------------------------------------------------------------------------------

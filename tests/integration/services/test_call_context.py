@@ -253,6 +253,35 @@ def test_a_command_can_cancel_a_call_which_no_client_then_repeats(member, script
     )
 
 
+def test_a_generator_that_is_closed_on_the_event_loop_does_not_freeze_the_member(member, script, monkeypatch):
+    """The garbage collector closes a generator there if a method has left it in a reference cycle."""
+    abandoned, errors = [], []
+
+    def reserved(own):
+        try:
+            yield Slip()
+        finally:
+            own.Put(Slip(text="released"))
+
+    @script
+    def _(_request, _context, own):
+        abandoned.append(reserved(own))
+        return next(abandoned[0])
+
+    def collect(*_):
+        try:
+            abandoned.pop().close()
+        except RuntimeError as error:
+            errors.append(str(error))
+        return Slip()
+
+    member.stub.One(Slip())
+    monkeypatch.setattr(Desk, "Count", collect)
+    assert status_of(member.stub.Count, Slip(), timeout=TIMEOUT_S) == "OK"
+    assert "event loop" in errors[0]
+    assert member.machine.texts == []
+
+
 def test_a_blocked_callback_counts_toward_the_limit_of_threads(member, script, monkeypatch):
     may_end = Event()
     script(lambda request, context, _: context.add_callback(may_end.wait) and request)
