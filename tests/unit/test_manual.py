@@ -15,11 +15,11 @@ def programs(page):
 
 
 def test_the_shop():
-    assert without_docstrings(inspect.getsource(Inventory)) in programs("start/first-object.md")[0]
+    assert without_docstrings(inspect.getsource(Inventory)) in programs("build/objects.md")[0]
 
 
 @pytest.mark.slow
 def test_a_class_that_no_cluster_of_the_manual_serves():
     names = {}
-    exec(next(block for block in programs("build/object-rules.md") if "class Board" in block), names)
+    exec(next(block for block in programs("reference/objects.md") if "class Board" in block), names)
     simulate(names["Board"], seeds=1, events=200, hash_seeds=())

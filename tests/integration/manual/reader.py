@@ -95,7 +95,7 @@ class Reader(Terminal):
         if "Server(ServerConfig(" in block:  # it uses the ports of the cluster
             self.stop_cluster()
         (self.folder / "program.py").write_text(self.here(block))
-        printed = self.type("echo yes | python program.py 2>errors || ! cat errors").replace("Paid? ", "")
+        printed = self.type("python program.py 2>errors || ! cat errors")
         if shown := OUTPUT.findall(block):
             assert printed.splitlines() == shown, block
         self.printed += printed

@@ -36,9 +36,6 @@ def reader(tmp_path, monkeypatch):
         "docs/build/state-machines.md",
         "docs/build/deadlines.md",
         "docs/build/large-states.md",
-        "docs/start/first-object.md",
-        "docs/build/objects.md",
-        "docs/build/object-rules.md",
         "docs/build/ready-made-objects.md",
         "docs/build/changing-a-class.md",
     ],
@@ -55,6 +52,12 @@ def test_the_guides_to_the_client_share_a_cluster(reader):
     reader.read("docs/build/watches.md")
     reader.read("docs/build/locks.md")
     reader.read("docs/build/leaders.md")
+
+
+def test_the_pages_on_objects_share_a_cluster(reader):
+    reader.read("docs/build/objects.md")
+    reader.read("docs/reference/objects.md")
+    assert "sold to anna" in reader.printed
 
 
 def test_the_command_line_prints_exactly_what_its_page_shows(reader):
