@@ -1,6 +1,6 @@
 """Compares paxos_rsm with etcd and ZooKeeper on this machine, and prints a Markdown table.
 
-    make bench-peers ETCD=path                          # about 13 minutes; writes the main rows into the manual
+    make bench-peers ETCD=path                          # about 13 minutes; updates benchmarks/README.md
     python -m benchmarks.peers --only locks --rounds 1
     python -m benchmarks.peers --beside ../earlier      # adds a column for another checkout
 

@@ -1,7 +1,6 @@
 """How the comparison turns samples into its table, and that a test runs each benchmark."""
 
 import re
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -12,7 +11,7 @@ from benchmarks.peers.unary import latencies_ms
 from tests.benchmarks.tiny_runs import RUN_BY, TINY_RUNS
 from tests.manual import ROOT
 
-PAGE = Path(__file__).parents[2] / "docs" / "concepts" / "performance.md"
+PAGE = ROOT / "benchmarks" / "README.md"
 
 
 def check_ratio(printed):
@@ -49,8 +48,12 @@ def test_each_ratio_of_the_manual_follows_from_its_row():
         check_ratio(row)
 
 
-def test_the_readme_quotes_medians_of_the_manual():
-    section = (PAGE.parents[2] / "README.md").read_text(encoding="utf-8").partition("## Performance")[2]
+@pytest.mark.parametrize(
+    ("page", "heading"),
+    [("README.md", "## Performance"), ("docs/concepts/performance.md", "## Compared with etcd")],
+)
+def test_a_summary_quotes_medians_of_the_full_table(page, heading):
+    section = (ROOT / page).read_text(encoding="utf-8").partition(heading)[2]
     quoted = re.findall(r"\| ([\d.,]+) ", section.partition("\n## ")[0])
     assert quoted
     assert [each for each in quoted if f"| {each} (" not in PAGE.read_text(encoding="utf-8")] == []
