@@ -3,7 +3,8 @@
 There are two checks of the state:
 
 1. A query or a failed command must not change it.
-2. After each command and timeout, a new instance that loads the dump must have the same attributes.
+2. After each command and timeout, a new instance that loads the dump must have the same attributes. A declared
+   state always has, if it can be dumped.
 """
 
 from collections.abc import Iterator
@@ -17,6 +18,8 @@ from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import say
 from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.machines.base import SimpleMachine
+from paxos_rsm.servicer.machine.service_machine import declared_codec_of
+from paxos_rsm.servicer.state.codec import DeclaredCodec
 from paxos_rsm.util.states.compare import differences, first_differences, paired_parts
 from paxos_rsm.util.states.outline import Outline, TooLarge, state_of
 from paxos_rsm.util.states.show import lines_of_state
@@ -127,6 +130,10 @@ class CallChecks:
         """Compares attributes instead of dumps, because a dump that has lost something often equals the next one."""
         if not isinstance(self._machine, SimpleMachine):  # two instances of other machines may share a file
             return
+        declared = declared_codec_of(self._machine)
+        if declared is not None:
+            self._check_declared_state(declared)
+            return
         with self._charged_to_budget():
             try:
                 loaded = type(self._machine)()
@@ -139,6 +146,17 @@ class CallChecks:
                 if lines:
                     warning = f"dump and load change self{suffix}, so a restarted member would differ"
                     self.warn(warning, *_first_and_last(lines))
+
+    def _check_declared_state(self, declared: DeclaredCodec) -> None:
+        strict = DeclaredCodec(
+            declared.declaration
+        )  # the member's own snapshots must accept what a server's do
+        strict.is_strict = True
+        with self._charged_to_budget():
+            try:
+                strict.dump(self._machine)
+            except TypeError as error:
+                self.warn("a part of the state is not declared, or cannot be saved", str(error))
 
 
 def _first_and_last(lines: list[str]) -> list[str]:

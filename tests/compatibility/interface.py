@@ -133,6 +133,7 @@ def class_members(path: str, value: type) -> Iterator[str]:
             yield f"class {path} is a {base.__name__}"
     ours = [each for each in value.__mro__ if each.__module__.startswith("paxos_rsm")]
     names = {name for each in ours for name in (*vars(each), *getattr(each, "__dataclass_fields__", ()))}
+    names |= {name for each in ours for name in inspect.get_annotations(each)}  # settings without a default
     if names & {"__init__", "__new__"}:
         yield f"new {path}{parameters(value)}"
     yield from (

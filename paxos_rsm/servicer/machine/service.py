@@ -9,7 +9,6 @@ from paxos_rsm.servicer.state.codec import HasState
 class UsersService(HasVersions, HasState, Protocol):
     """An instance of the user's subclass. ServiceMachine documents these attributes."""
 
-    code_version: int
     oldest_compatible_version: int
     idempotency_ms: int
     idempotency_bytes: int

@@ -1,4 +1,4 @@
-"""The terms of a version: the proto and the limits that all members follow, whatever their own code has added.
+"""The terms of a version: the proto, limits and shape that all members follow, whatever their own code has added.
 
 In gRPC it is safe to add a field or a method. Here, old and new members would execute such a call differently. So the
 log has the terms, and every member *normalizes* requests and responses with the logged proto.
@@ -49,6 +49,7 @@ class Terms:
         self.code_version = message.code_version
         self.idempotency_ms = message.idempotency_ms
         self.idempotency_bytes = message.idempotency_bytes
+        self.shape = message.shape
         self.methods = _methods_in(message.files)
 
     def check_code(self, local_terms: "Terms", implemented: Mapping[str, UserMethod]) -> None:
@@ -105,14 +106,20 @@ def _methods_in(files: Iterable[bytes]) -> Mapping[str, UserMethod]:
     return methods
 
 
-def terms_of(machine: UsersService, schema: ServiceSchema, format_number: int = FORMAT) -> Terms:
-    """Returns the terms that the local code would log. It reads only settings, so a class will do as ``machine``."""
+def terms_of(
+    machine: UsersService, schema: ServiceSchema, format_number: int = FORMAT, shape: bytes = b""
+) -> Terms:
+    """Returns the terms that the local code would log. A caller that needs only their methods can omit ``shape``.
+
+    It reads only settings, so a class will do as ``machine``.
+    """
     message = ServiceTerms(
         format=format_number,
         code_version=machine.code_version,
         files=schema.files,
         idempotency_ms=machine.idempotency_ms,
         idempotency_bytes=machine.idempotency_bytes,
+        shape=shape,
     )
     return decode_terms(message.SerializeToString())
 

@@ -6,11 +6,16 @@ A dump has neither the time, the version, the terms nor the receipts. ``machine/
 from abc import ABC, abstractmethod
 from typing import Protocol
 
+from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import checked_dump
+from paxos_rsm.servicer.state.declared.declaration import StateDeclaration
+from paxos_rsm.servicer.state.declared.dumps import RunConversion, check_logged_shape, dump_state, load_state
 
 
 class HasState(Protocol):
     """What a codec uses of a service."""
+
+    code_version: int
 
     def dump(self) -> bytes: ...
 
@@ -20,20 +25,56 @@ class HasState(Protocol):
 class StateCodec(ABC):
     """One way to store a service's state. Its methods run with the logged time, and may raise the user's exceptions."""
 
+    shape: bytes
+    """What the terms say about the state. Empty if only the user's code understands the dump."""
+
     @abstractmethod
     def dump(self, service: HasState) -> bytes:
         """Returns the present state, and changes nothing. It may run in a forked child."""
 
     @abstractmethod
-    def load(self, service: HasState, dump: bytes) -> None:
-        """Replaces the state with a dump, which an older version of the code may have made."""
+    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
+        """Replaces the state with a dump that was made under ``version``, which may be an older one."""
+
+    @abstractmethod
+    def check_shape(self, service: HasState, logged_shape: bytes, version: int) -> None:
+        """Raises MachineFailed unless this code can exchange dumps with the code that has logged these terms."""
 
 
 class HandWrittenCodec(StateCodec):
     """Calls the ``dump`` and ``load`` that the user has written."""
 
+    shape = b""
+
     def dump(self, service: HasState) -> bytes:
         return checked_dump(service.dump())
 
-    def load(self, service: HasState, dump: bytes) -> None:
+    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
         service.load(dump)
+
+    def check_shape(self, service: HasState, logged_shape: bytes, version: int) -> None:
+        if logged_shape:
+            raise MachineFailed(
+                f"this code has dump and load, but version {version} has a declared state. Go back to the earlier "
+                "code, or set both code_version and oldest_compatible_version to "
+                f"{max(version + 1, service.code_version)}, and let `load` read that state (docs/build/large-states.md)"
+            )
+
+
+class DeclaredCodec(StateCodec):
+    """Stores the attributes that the class has annotated."""
+
+    def __init__(self, declaration: StateDeclaration) -> None:
+        self.declaration = declaration
+        self.shape = declaration.encoded_shape
+        self.is_strict = False
+        """Test tools set it. A dump then refuses an undeclared field of a nested object, which a server saves."""
+
+    def dump(self, service: HasState) -> bytes:
+        return dump_state(self.declaration, service, self.is_strict)
+
+    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
+        load_state(self.declaration, service, dump, version, run)
+
+    def check_shape(self, service: HasState, logged_shape: bytes, version: int) -> None:
+        check_logged_shape(self.declaration, logged_shape, version)

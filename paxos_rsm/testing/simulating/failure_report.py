@@ -50,6 +50,11 @@ SERVICE_ADVICE = {
     "depends on the process": _UNORDERED,
 }
 """Replaces the general advice, which is written for raw state machines."""
+DECLARED_STATE_ADVICE = SERVICE_ADVICE | {
+    "snapshot raised": "store only values that a declared state can hold, in fields that their classes declare",
+    "a restored machine is another": "no result may depend on an unsaved attribute, or on a cached_property that the "
+    "commands do not keep up to date. ServiceTester names the attribute",
+}
 
 
 @dataclass(frozen=True)
@@ -111,7 +116,8 @@ def _write_trace(plan: SimulationPlan, trace: Sequence[str]) -> str | None:
 
 def _advice(plan: SimulationPlan, breach: Breach) -> str:
     if plan.kind is SubjectKind.SERVICE and breach.has_general_advice:
-        return SERVICE_ADVICE.get(breach.check, breach.advice)
+        advice = DECLARED_STATE_ADVICE if plan.has_declared_state else SERVICE_ADVICE
+        return advice.get(breach.check, breach.advice)
     return breach.advice
 
 

@@ -10,7 +10,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine, declared_codec_of
 from paxos_rsm.testing.service_output import warn_of_unserved
 from paxos_rsm.testing.simulating import arguments
 from paxos_rsm.testing.simulating.drawn_requests import example_calls
@@ -40,6 +40,7 @@ class SimulationPlan:
     machine: Callable[[], Any]
     """The user's class or function. Call :meth:`new_machine` instead."""
     kind: SubjectKind
+    has_declared_state: bool
     workload: Any
     """The user's workload. If there is none, this is ``machine``, whose methods are called with drawn arguments."""
     new_workload: Callable[[], Any]
@@ -117,6 +118,7 @@ def make_plan(
     return SimulationPlan(
         machine=machine,
         kind=kind,
+        has_declared_state=declared_codec_of(first) is not None,
         workload=workload,
         new_workload=new_workload,
         examples=calls,

@@ -7,13 +7,19 @@ from typing import Any
 from google.protobuf.message import Message
 
 from paxos_rsm.servicer.machine.context import ServiceContext
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine, declared_codec_of
 from paxos_rsm.servicer.messages.schema import schema_of
 
 
 def make_strict(machine: ServiceMachine) -> None:
-    """Lets every exception of a method escape, and raises one if a method aborts after it has changed the state."""
+    """Lets every exception of a method escape, and raises one if a method aborts after it has changed the state.
+
+    A declared state also refuses a field that its class does not declare.
+    """
     machine.fatal_errors = (Exception,)
+    declared = declared_codec_of(machine)
+    if declared is not None:
+        declared.is_strict = True
     for each in schema_of(type(machine)).methods.values():
         method = getattr(machine, each.name)
         setattr(machine, each.name, partial(_call_strictly, machine, each.name, method))

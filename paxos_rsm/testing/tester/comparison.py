@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine, declared_codec_of
 from paxos_rsm.testing.service_output import without_tracebacks
 from paxos_rsm.testing.suspects import lines_outside_commands
 from paxos_rsm.testing.value_text import short_pair
@@ -21,6 +21,10 @@ DIFFERS = "two instances differ: the code is not deterministic, or instances sha
 RELOADED = (
     "a reloaded instance differs: dump and load lose something, instances share a class attribute, or equal states "
     "give different dumps, as with pickle"
+)
+RELOADED_DECLARED = (
+    "a reloaded instance differs: the code depends on an unsaved attribute or an outdated cached_property, or the "
+    "state refers to a mutable object outside it"
 )
 TOUCHED = (
     "the dump of tester.machine has changed between two calls. The cause is a thread, a clock in dump (as in gzip), "
@@ -53,6 +57,11 @@ class InstanceComparison:
         self._make = make
         self._first, self.second, self._reloaded = instances
         self._watcher = watcher
+        self._reloaded_cause = RELOADED
+        declared = declared_codec_of(self._first)
+        if declared is not None:
+            declared.is_strict = True
+            self._reloaded_cause = RELOADED_DECLARED
         self._digest = self._first.digest()
 
     def check_untouched(self) -> None:
@@ -71,7 +80,10 @@ class InstanceComparison:
             reloaded_result = apply(self._reloaded)
         self._reload()
         self._digest = self._first.digest()
-        others = ((self.second, second_result, DIFFERS), (self._reloaded, reloaded_result, RELOADED))
+        others = (
+            (self.second, second_result, DIFFERS),
+            (self._reloaded, reloaded_result, self._reloaded_cause),
+        )
         for other, result, cause in others:
             if result != expected:
                 responses = _response_lines(expected, result, command)
@@ -113,7 +125,9 @@ class InstanceComparison:
                 if repeated != (expected, result):
                     return None
             responses = _response_lines(expected, result, request)
-            return self._explain(f"in {label}, {RELOADED}", self.second, self._reloaded, responses)
+            return self._explain(
+                f"in {label}, {self._reloaded_cause}", self.second, self._reloaded, responses
+            )
 
     # ---- errors ----------------------------------------------------------------------------------------------
 

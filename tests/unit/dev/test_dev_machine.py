@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from bdb import BdbQuit
+from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
 
@@ -217,6 +218,31 @@ def test_a_mistake_is_reported_once_at_its_call(start, printed, mistake, warning
         ask(dev)
         output = printed()
         assert (output.count(warning), output.count("warning")) == (count, count), output
+
+
+@dataclass
+class Guest:
+    name: object
+
+
+@pytest.mark.parametrize(
+    ("fields", "path"),
+    [({}, None), ({"name": print}, "self.guests[4].name"), ({"typo": 1}, "self.guests[4].typo")],
+)
+def test_a_declared_state_warns_only_of_what_it_cannot_protect(start, printed, fields, path):
+    class Declared(ServiceMachine, GENERATED.RoomsServicer):
+        unsaved_attributes = ("lock",)
+        guests: dict[int, Guest] = {}  # noqa: RUF012
+
+        def Book(self, request, context):
+            self.lock = threading.Lock()
+            self.guests[4] = Guest("ann")
+            vars(self.guests[4]).update(fields)
+            return request
+
+    book(start(Declared), 1)
+    _, _, warning = printed().partition("warning")
+    assert path in warning if path else not warning
 
 
 def test_a_query_may_fill_a_cache_and_the_checks_do_not_count_as_reading_the_time(start, printed):

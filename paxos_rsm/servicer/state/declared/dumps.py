@@ -1,0 +1,135 @@
+"""Dumps a declared state, and decides what becomes of a dump. No change of the shape is silent.
+
+============================================  ===========  =================  ===================
+the dump's version                            equal shape  another shape      a hand-written dump
+============================================  ===========  =================  ===================
+at least ``oldest_compatible_version``        loads        is refused         is refused
+older, and no migration has a higher version  loads        gets the defaults  is refused
+older, and a migration has a higher version   migrates     migrates           migrates
+============================================  ===========  =================  ===================
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.servicer.state.declared.declaration import StateDeclaration
+from paxos_rsm.servicer.state.declared.document import (
+    StateDocument,
+    decode_document,
+    decode_shape,
+    encode_document,
+    is_declared_dump,
+)
+from paxos_rsm.servicer.state.declared.migration import convert
+from paxos_rsm.servicer.state.declared.problems import GUIDE, Unloadable, Unsavable, quoted
+from paxos_rsm.servicer.state.declared.reader import StateReader
+from paxos_rsm.servicer.state.declared.shape import Shape, shape_changes
+from paxos_rsm.servicer.state.declared.writer import StateWriter
+
+CHANGES_SHOWN = 8
+CHANGE_CHARS_MAX = 500
+
+RunConversion = Callable[[Callable[[], bytes]], bytes]
+"""Calls a conversion, and gives each call the same logged time and the same IDs."""
+
+
+def dump_state(declaration: StateDeclaration, service: object, is_strict: bool = False) -> bytes:
+    """Raises TypeError, with the path of a value that cannot be saved."""
+    try:
+        document = StateWriter(declaration.classes, is_strict).write(declaration.state_of(service))
+    except Unsavable as error:
+        raise TypeError(str(error)) from None
+    return encode_document(document)
+
+
+def load_state(
+    declaration: StateDeclaration, service: object, dump: bytes, version: int, run: RunConversion
+) -> None:
+    """Replaces the state with one that ``version`` has saved. After MachineFailed, the service is unchanged."""
+    try:
+        document = _current_document(declaration, dump, version, run)
+        state = StateReader(declaration.classes).read_state(document)
+        _refuse_unknown_attributes(declaration, state)
+    except Unloadable as error:
+        raise MachineFailed(f"the state of version {version} cannot be loaded: {error} {GUIDE}") from None
+    except Unsavable as error:
+        raise MachineFailed(
+            f"the state of version {version} does not fit this code: {error}. Convert it in `migrations`, or go back "
+            f"to the earlier code {GUIDE}"
+        ) from None
+    declaration.replace_state(service, state)
+
+
+def _current_document(
+    declaration: StateDeclaration, dump: bytes, version: int, run: RunConversion
+) -> StateDocument:
+    """Returns the dump in the shape of this code, by the table above."""
+    cls = declaration.cls
+    migrations = [(number, each) for number, each in declaration.migrations if number > version]
+    old: StateDocument | bytes = dump
+    if is_declared_dump(dump):
+        old = decode_document(dump)
+        if version >= cls.oldest_compatible_version:
+            _check_shape(declaration, old.shape, version)
+            return old
+        if not migrations and not shape_changes(old.shape, declaration.classes.shape):
+            return old
+    elif not migrations:
+        raise _own_dump_refusal(declaration, version)
+
+    conversion = partial(convert, old, migrations, declaration.classes, declaration.service_record)
+    converted = run(conversion)
+    if run(conversion) != converted:
+        raise MachineFailed(
+            f"the state of version {version} migrates differently each time, so the members would differ. In "
+            f"`migrations` and in the defaults of new fields, use logged.now and logged.uuid4 {GUIDE}"
+        )
+    return decode_document(converted)
+
+
+def _refuse_unknown_attributes(declaration: StateDeclaration, state: dict[str, Any]) -> None:
+    for name in state:
+        if name not in declaration.attributes:
+            raise Unloadable(f"it is damaged, and has the attribute {quoted(name)}, which its shape lacks")
+
+
+def check_logged_shape(declaration: StateDeclaration, logged: bytes, version: int) -> None:
+    """Raises MachineFailed unless this code may run beside that of ``version``, whose terms have this shape."""
+    if not logged:
+        raise _own_dump_refusal(declaration, version)
+    try:
+        shape = decode_shape(logged)
+    except Unloadable as error:
+        raise MachineFailed(f"the shape of version {version} cannot be read: {error}") from None
+    _check_shape(declaration, shape, version)
+
+
+def _check_shape(declaration: StateDeclaration, saved: Shape, version: int) -> None:
+    changes = shape_changes(saved, declaration.classes.shape)
+    if not changes:
+        return
+    shown = [change[:CHANGE_CHARS_MAX] for change in changes[:CHANGES_SHOWN]]
+    if len(changes) > CHANGES_SHOWN:
+        shown.append(f"and makes {len(changes) - CHANGES_SHOWN} more changes")
+    raise MachineFailed(
+        f"this code changes the state of version {version}: it {', '.join(shown)}. Go back to the earlier code, or set "
+        f"both code_version and oldest_compatible_version to {_next_version(declaration, version)}. Unless you only "
+        f"add fields with defaults, also add a function to `migrations` {GUIDE}"
+    )
+
+
+def _own_dump_refusal(declaration: StateDeclaration, version: int) -> MachineFailed:
+    """Returns the error for declared code that meets a hand-written dump, and has no migration for it."""
+    next_version = _next_version(declaration, version)
+    return MachineFailed(
+        f"this code declares its state, but version {version} has its own dump and load. Go back to the earlier code, "
+        f"or set both code_version and oldest_compatible_version to {next_version}, and write "
+        f"`migrations = {{{next_version}: ...}}`. That function is required, and gets the bytes of the old dump {GUIDE}"
+    )
+
+
+def _next_version(declaration: StateDeclaration, version: int) -> int:
+    code_version: int = declaration.cls.code_version
+    return max(version + 1, code_version)

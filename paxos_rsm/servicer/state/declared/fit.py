@@ -1,0 +1,88 @@
+"""Compares a migrated value with its annotation.
+
+Only a changed annotation binds its values. An unchanged one never did, and the earlier code has run with whatever it
+stored. Even there, a plain dict in the place of a record is refused, because a migration has probably built it.
+"""
+
+import types
+from collections.abc import Iterator
+from typing import Any
+
+from paxos_rsm.servicer.state.declared.built_in import (
+    IMMUTABLE_CONTAINERS,
+    MAPPINGS,
+    MUTABLE_CONTAINERS,
+    SCALAR_WRITERS,
+)
+from paxos_rsm.servicer.state.declared.classes import ANY, MORE, StateClasses, TypeHint, is_protocol
+from paxos_rsm.servicer.state.declared.document import TAG
+from paxos_rsm.servicer.state.declared.problems import quoted
+from paxos_rsm.servicer.state.declared.saved_record import SavedRecord
+
+
+def misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) -> str | None:
+    """Describes a part of the value that contradicts the hint, such as "a str". It does not look into records."""
+    cls = type(value)
+    if cls is hint.cls and cls in SCALAR_WRITERS:
+        return None
+    if cls is SavedRecord:
+        record = classes.by_name.get(value.get(TAG))
+        if record is None:
+            return None  # the writer refuses it, with its whole path
+        if record.cls is hint.cls:
+            return None
+        cls = record.cls
+    alternatives = hint.arguments if hint.cls is types.UnionType else (hint,)
+    candidates = [each for each in alternatives if _is_accepted(cls, each.cls)]
+    if not candidates:
+        if cls is dict and any(each.cls in classes.by_class for each in alternatives):
+            return "a plain dict. Change an instance in place, or call its class"
+        return f"a {cls.__name__}" if is_changed else None
+    problems = [_inner_misfit(classes, value, each, is_changed) for each in candidates]
+    return None if None in problems else problems[0]
+
+
+def _is_accepted(cls: type, declared: type) -> bool:
+    if is_protocol(declared):
+        return True
+    if declared.__module__ == "pydantic.types":  # types such as AwareDatetime stand for other classes
+        return True
+    if cls is int and declared is float:
+        return True
+    return issubclass(cls, declared)
+
+
+def _inner_misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) -> str | None:
+    if is_changed and hint.keys is not None and not hint.required_keys <= value.keys() <= hint.keys.keys():
+        return f"a dict with the keys {quoted(list(value))}"
+    if is_changed and _is_fixed_tuple(value, hint) and len(value) != len(hint.arguments):
+        return f"a tuple of {len(value)} items"
+    for part, part_hint in _parts(value, hint):
+        problem = misfit(classes, part, part_hint, is_changed)
+        if problem is not None:
+            return problem
+    return None
+
+
+def _is_fixed_tuple(value: Any, hint: TypeHint) -> bool:
+    return (
+        type(value) is tuple and hint.cls is tuple and bool(hint.arguments) and hint.arguments[-1] is not MORE
+    )
+
+
+def _parts(value: Any, hint: TypeHint) -> Iterator[tuple[Any, TypeHint]]:
+    cls = type(value)
+    arguments = hint.arguments
+    if hint.keys is not None:
+        for key, each in value.items():
+            yield each, hint.keys.get(key, ANY)
+    elif _is_fixed_tuple(value, hint):
+        yield from zip(value, arguments, strict=False)
+    elif arguments and cls in MAPPINGS:
+        value_hint = arguments[1] if len(arguments) > 1 else ANY
+        for key, each in value.items():
+            yield key, arguments[0]
+            yield each, value_hint
+    elif arguments and (cls in MUTABLE_CONTAINERS or cls in IMMUTABLE_CONTAINERS):
+        for each in value:
+            yield each, arguments[0]
