@@ -12,6 +12,7 @@ class TinyRun(NamedTuple):
 
 TINY_RUNS = {
     "beside_pysyncobj": TinyRun("--kills 1", r"after a restart: works \|", "pysyncobj"),
+    "declared_state": TinyRun("--records 2000 --runs 1 --memory --migration", r"migration: \d"),
     "dev_reload": TinyRun("--commands 3 --rounds 1", r"3 earlier commands: median \d"),
     "distant_reads": TinyRun("--delay-ms 1 --seconds 0.1", r"quorum reads +\d"),
     "failover": TinyRun("--kills 1", r"longest \d+ ms"),

@@ -28,7 +28,7 @@ from tests.campaigns.programs.cancellations import cancellations
 from tests.campaigns.programs.gateway import gateway
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
-from tests.campaigns.programs.journal import journal
+from tests.campaigns.programs.journal import declared_journal, journal
 from tests.campaigns.programs.leases import leases
 from tests.campaigns.programs.locks import elections, locks
 from tests.campaigns.programs.long_leases import long_leases
@@ -56,7 +56,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal),
+        *(barriers, groups, updates, views, journal, declared_journal),
         *(
             examples.cashier,
             examples.worker,

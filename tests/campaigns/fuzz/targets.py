@@ -5,7 +5,7 @@ from importlib import import_module
 MODULES = (
     *("peers", "clients", "calls", "etcd", "coordination"),
     *("disk", "storage", "snapshots", "objects", "backups"),
-    *("services", "settings", "wire"),
+    *("services", "states", "settings", "wire"),
 )
 
 TARGETS = {

@@ -11,11 +11,13 @@ from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 from tests.campaigns.programs.journal_operator import SERVICE_PORT, JournalOperator
 from tests.campaigns.programs.journal_service import (
+    DECLARED_RELEASES,
     FIRST,
     INCOMPATIBLE,
     PAGE_LINES,
     POST,
     READ,
+    RELEASES,
     JournalModel,
     Line,
     Range,
@@ -207,10 +209,15 @@ async def read(users):
         )
 
 
-async def journal(world, work_s):
+async def declared_journal(world, work_s):
+    """The same with a declared state, which the last release migrates."""
+    await journal(world, work_s, DECLARED_RELEASES)
+
+
+async def journal(world, work_s, releases=RELEASES):
     """Half of the seeds heal the world before the full stop, because faults excuse many refusals."""
     model, draw = JournalModel(world.fail), world.random
-    operator = JournalOperator(world, model)
+    operator = JournalOperator(world, model, releases)
     users = [
         JournalUser(operator, "session", lambda: SessionCalls(operator.cluster.client())),
         JournalUser(operator, "plain", lambda: PlainCalls(operator)),

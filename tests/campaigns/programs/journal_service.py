@@ -1,7 +1,8 @@
-"""Three releases of a replicated gRPC service, and the model that checks what they execute."""
+"""Three releases of a replicated gRPC service, in two series, and the model that checks what they execute."""
 
 import json
 from bisect import insort
+from dataclasses import dataclass
 from importlib import import_module
 
 from paxos_rsm.grpcio import ServiceMachine, no_side_effects
@@ -43,7 +44,7 @@ messages = import_module("journal_pb2")
 Note, Range, Line = messages.Note, messages.Range, messages.Line
 
 
-class FirstJournal(ServiceMachine, stubs.JournalServicer):
+class BaseJournal(ServiceMachine, stubs.JournalServicer):
     """Appends a line for each note and each reminder, and shows it to the model."""
 
     fatal_errors = (Exception,)
@@ -63,10 +64,16 @@ class FirstJournal(ServiceMachine, stubs.JournalServicer):
             insort(self.reminders, [self.time_ms + request.remind_ms, request.text])
         return line
 
+    def stored(self, fields):
+        return fields
+
+    def fields_of(self, stored):
+        return stored
+
     @no_side_effects
     def Read(self, request, context):
         for index in range(context.cursor or request.start, len(self.lines)):
-            yield Line(index=index, **self.lines[index])
+            yield Line(index=index, **self.fields_of(self.lines[index]))
             for _ in range(FULL_STEPS // PAGE_LINES):  # so that a short list has several pages
                 context.checkpoint(index + 1)
         if request.follow:
@@ -89,10 +96,12 @@ class FirstJournal(ServiceMachine, stubs.JournalServicer):
             "time_ms": self.time_ms,
         }
         line = Line(index=len(self.lines), **fields)
-        self.lines.append(fields)
+        self.lines.append(self.stored(fields))
         self.model.executed(line, self.cluster_version)
         return line
 
+
+class FirstJournal(BaseJournal):
     def dump(self):
         return json.dumps([self.lines, self.reminders]).encode()
 
@@ -123,11 +132,69 @@ class IncompatibleJournal(FirstJournal):
         self.lines, self.reminders = saved if self.cluster_version < INCOMPATIBLE else saved.values()
 
 
-RELEASES = {
-    cls.code_version: type("Journal", (cls,), {"__module__": __name__})
-    for cls in (FirstJournal, GatedJournal, IncompatibleJournal)
-}
-"""By version. All have the same name, because a server compares only such classes after a crash."""
+@dataclass
+class StoredLine:
+    text: str
+    is_reminder: bool
+    version: int
+    time_ms: int
+
+
+class DeclaredJournal(BaseJournal):
+    unsaved_attributes = ("model",)
+    lines: list[StoredLine]
+    reminders: list[list[int | str]]
+
+    def stored(self, fields):
+        return StoredLine(**fields)
+
+    def fields_of(self, stored):
+        return vars(stored)
+
+
+class GatedDeclaredJournal(DeclaredJournal):
+    code_version = GATED
+    behaviour = GatedJournal.behaviour
+
+
+@dataclass(frozen=True)
+class QuotedLine:
+    quoted: str
+    is_reminder: bool
+    version: int
+    time_ms: int
+
+
+def quote_lines(state):
+    """The model would notice if this ran twice, or not at all."""
+    for line in state["lines"]:
+        line["$"] = "QuotedLine"
+        line["quoted"] = f">{line.pop('text')}"
+    return state
+
+
+class MigratedJournal(DeclaredJournal):
+    code_version = oldest_compatible_version = INCOMPATIBLE
+    migrations = {INCOMPATIBLE: quote_lines}  # noqa: RUF012
+    behaviour = IncompatibleJournal.behaviour
+    lines: list[QuotedLine]
+
+    def stored(self, fields):
+        return QuotedLine(f">{fields.pop('text')}", **fields)
+
+    def fields_of(self, stored):
+        fields = dict(vars(stored))
+        fields["text"] = fields.pop("quoted")[1:]
+        return fields
+
+
+def releases(*classes):
+    """Returns them by version. All have the same name, because a server compares only such classes after a crash."""
+    return {cls.code_version: type("Journal", (cls,), {"__module__": __name__}) for cls in classes}
+
+
+RELEASES = releases(FirstJournal, GatedJournal, IncompatibleJournal)
+DECLARED_RELEASES = releases(DeclaredJournal, GatedDeclaredJournal, MigratedJournal)
 
 
 class JournalModel:

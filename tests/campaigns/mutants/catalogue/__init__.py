@@ -32,6 +32,7 @@ from tests.campaigns.mutants.catalogue.bad_members import BAD_MEMBERS
 from tests.campaigns.mutants.catalogue.client import CLIENT
 from tests.campaigns.mutants.catalogue.commands import COMMANDS
 from tests.campaigns.mutants.catalogue.copies import COPIES
+from tests.campaigns.mutants.catalogue.declared_state import DECLARED_STATE
 from tests.campaigns.mutants.catalogue.differences import DIFFERENCES
 from tests.campaigns.mutants.catalogue.disk import DISK
 from tests.campaigns.mutants.catalogue.effects import EFFECTS
@@ -86,6 +87,7 @@ MUTANTS = (
     *OLD_LOGS,
     *REGRESSIONS,
     *SERVICES,
+    *DECLARED_STATE,
     *CLIENT,
     *COMMANDS,
     *WIRE,
