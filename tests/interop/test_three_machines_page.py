@@ -397,7 +397,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     assert deposit("db1", 2380, "certs/db2") == "UNIMPLEMENTED"
     assert deposit("db1", 2382, "certs/root") == "UNAVAILABLE"
 
-    build_bank("1.1", {**NAMES_THE_CALLER, "    def dump(": "    code_version = 2\n\n    def dump("})
+    build_bank("1.1", {**NAMES_THE_CALLER, "    def Transfer(": "    code_version = 2\n\n    def Transfer("})
     reader.type(roll_out)
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
     reader.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup")
@@ -406,8 +406,8 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     reader.wait_until_well()
     assert deposit("db2", 2382, "callers/ann") == "ann 5"
 
-    versions = "    code_version = oldest_compatible_version = 3\n\n    def dump("
-    build_bank("2.0", {**NAMES_THE_CALLER, "    def dump(": versions})
+    versions = "    code_version = oldest_compatible_version = 3\n\n    def Transfer("
+    build_bank("2.0", {**NAMES_THE_CALLER, "    def Transfer(": versions})
     reader.wait_for("paxos-rsm status -w json | grep -o '\"applied_slot\": *[0-9]*' | uniq -c", " 3 ")
     reader.type(full_stop)
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 9 @")

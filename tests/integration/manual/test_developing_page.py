@@ -30,7 +30,8 @@ def test_the_terminal_shows_what_the_page_does(tmp_path):
         reader.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
         reader.console(calls.text)
         check(shown)
-        dev.edit("seats.py", "json.loads(state)\n", f"json.loads(state)\n{methods.text}")
+        before_method, _, _ = servicer.text.partition("    def Hold")
+        dev.edit("seats.py", servicer.text, before_method + methods.text)
         check(reloaded)
         assert "warning" not in dev.until("Ctrl-C stops\n")
         dev.type("")
@@ -38,7 +39,7 @@ def test_the_terminal_shows_what_the_page_does(tmp_path):
 
         dev.edit("seats.proto", "guest = 2;", "guest = 2; int32 row = 3;")
         assert "generated seats_pb2.py\n" in dev.until("serving")
-        assert dev.call("/Seats/Hold", number=5, row=1) == {"number": 5, "row": 1}
+        assert dev.call("/Seats/Hold", guest="Al", row=1) == {"guest": "Al", "row": 1}
 
 
 @pytest.mark.timeout(300)

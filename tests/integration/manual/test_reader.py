@@ -34,6 +34,7 @@ def reader(tmp_path, monkeypatch):
         "README.md",
         "docs/start/tutorial.md",
         "docs/build/state-machines.md",
+        "docs/build/state.md",
         "docs/build/deadlines.md",
         "docs/build/large-states.md",
         "docs/build/ready-made-objects.md",

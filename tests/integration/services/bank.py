@@ -14,6 +14,22 @@ FILES = ("bank.proto", "bank.py")
 CLASS = "class Bank(ServiceMachine, BankServicer):\n"
 VERSION_2 = {CLASS: f"{CLASS}    code_version = 2\n"}
 NEW_FIELD = {"message DepositRequest {": "message DepositRequest { uint32 bonus = 9;"}
+OWN_DUMP = {
+    "from collections import": "import json\nfrom collections import",
+    "    def Transfer(": """\
+    def __init__(self) -> None:
+        self.cents, self.delayed = Counter(), []
+
+    def dump(self) -> bytes:
+        return json.dumps([self.cents, self.delayed]).encode()
+
+    def load(self, state: bytes) -> None:
+        cents, delayed = json.loads(state)
+        self.cents, self.delayed = Counter(cents), [tuple(each) for each in delayed]
+
+    def Transfer(""",
+}
+"""For tests that change ``dump`` or ``load``, and for releases that know no declared state."""
 CHANNEL_OPTIONS = [("grpc.use_local_subchannel_pool", 1)]
 """Keeps a new channel from inheriting the back-off of an old one."""
 

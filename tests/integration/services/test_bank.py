@@ -13,6 +13,7 @@ from tests.integration.command_line import ask, command, restore
 from tests.integration.services.bank import (
     CLASS,
     NEW_FIELD,
+    OWN_DUMP,
     VERSION_2,
     BankStub,
     balance,
@@ -120,9 +121,8 @@ def test_a_new_member_a_rescue_and_a_restore_with_newer_code(new_bank, new_clust
 
 
 def test_a_backup_dumps_once_and_replay_prints_text(new_bank, tmp_path):
-    cluster = new_bank(
-        1, {"return json.dumps": "print('dumping', self.cents['ann'], flush=True); return json.dumps"}
-    )
+    printing = {"return json.dumps": "print('dumping', self.cents['ann'], flush=True); return json.dumps"}
+    cluster = new_bank(1, OWN_DUMP | printing)
     (server,) = cluster
     assert deposit(server, 5) == 5
     eventually(lambda: "took a snapshot" in server.log(), "first snapshot")
@@ -160,11 +160,11 @@ def test_a_refused_start_leaves_the_data_usable(new_bank, tmp_path):
 
 @pytest.mark.parametrize("code", ["json.loads(state)", "self.delayed[0][0] if self.delayed else None"])
 def test_the_earlier_release_starts_after_one_that_fails_before_its_first_slot(new_bank, tmp_path, code):
-    cluster = new_bank(1)
+    cluster = new_bank(1, OWN_DUMP)
     (server,), earlier = cluster, dict(cluster["n1"].environment)
     assert deposit(server) == 1
     assert server.terminate(TIMEOUT_S) == 0
-    server.environment |= release(tmp_path / "bad", {code: "[][0]"})
+    server.environment |= release(tmp_path / "bad", OWN_DUMP | {code: "[][0]"})
     server.start()
     assert server.wait(TIMEOUT_S) != 0
     assert "IndexError" in server.log()
@@ -180,7 +180,7 @@ def test_the_refusal_of_a_fix_leads_to_a_start_and_the_own_log_follows_the_level
         return server.log().splitlines()[-1]
 
     line = "        self.cents[request.name] += request.cents\n"
-    logs = {"import json\n": "import json, logging\n"}
+    logs = {"import grpc\n": "import grpc, logging\n"}
     fails = f"        logging.getLogger(__name__).info('my own line')\n        if request.cents == 7: open('')\n{line}"
     cluster = new_bank(1, logs | {line: fails})
     (server,) = cluster

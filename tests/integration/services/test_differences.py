@@ -17,7 +17,7 @@ from tests.support.forms import short_or_long
 
 DEPOSIT = "        self.cents[request.name] += request.cents\n"
 WITH_LOCAL_FEE = {
-    "import json\n": "import json\nimport os\n",
+    "import grpc\n": "import os\nimport grpc\n",
     DEPOSIT: f'{DEPOSIT}        self.cents["fees"] += int(os.environ.get("FEE", "1"))\n',
 }
 

@@ -27,23 +27,12 @@ BOTH = '''
 import json, files, jobs
 
 class Both(files.Files, jobs.Jobs):
-    def __init__(self):
-        files.Files.__init__(self)
-        jobs.Jobs.__init__(self)
-
     def next_deadline_ms(self):
         return min(filter(None, [each.next_deadline_ms(self) for each in (files.Files, jobs.Jobs)]), default=None)
 
     def on_deadline(self, at):
         files.Files.on_deadline(self, at)
         jobs.Jobs.on_deadline(self, at)
-
-    def dump(self):
-        return files.Files.dump(self) + b"|" + jobs.Jobs.dump(self)
-
-    def load(self, state):
-        for each, part in zip((files.Files, jobs.Jobs), state.split(b"|")):
-            each.load(self, part)
 '''
 
 

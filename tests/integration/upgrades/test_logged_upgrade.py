@@ -11,7 +11,7 @@ from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 pytestmark = pytest.mark.upgrade
 
 DEPOSIT = "        self.cents[request.name] += request.cents\n"
-WITH_IDS = {
+WITH_IDS = bank.OWN_DUMP | {
     "import ServiceContext,": "import new_uuid, ServiceContext,",
     DEPOSIT: f"{DEPOSIT}        self.cents[new_uuid(context).hex] = self.time_ms\n",
 }

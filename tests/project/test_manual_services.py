@@ -1,0 +1,62 @@
+"""Type checkers and linters accept the services of the manual, with the settings that docs/build/state.md gives."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.manual import ROOT, RUN_BY, all_blocks
+from tests.support.forms import long_only
+from tools.gen_protos import run_protoc
+
+GUIDE = "docs/build/state.md"
+
+
+@pytest.fixture
+def services(tmp_path):
+    """Saves each version of each service under its own name, and the protos. Returns the names by page."""
+    names = {}
+    for page in RUN_BY:
+        for number, block in enumerate(all_blocks((ROOT / page).read_text("utf-8"))):
+            if "/" in block.file:  # a packaged project, which the test of its page checks
+                continue
+            if block.file.endswith(".proto"):
+                (tmp_path / block.file).write_text(block.text)
+            elif block.file and "(ServiceMachine, " in block.text:
+                name = block.file.replace(".py", f"_{number}.py")
+                (tmp_path / name).write_text(block.text)
+                names.setdefault(page, []).append(name)
+    assert {"README.md", GUIDE, "docs/build/grpc-services.md"} <= names.keys()
+    return names
+
+
+def check(folder, *command):
+    """Runs outside the checkout, so that its settings do not count."""
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        [sys.executable, "-m", *command], cwd=folder, env=environment, capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_default_rules_of_ruff_need_one_setting(services, tmp_path):
+    (setting,) = [each for each in all_blocks((ROOT / GUIDE).read_text("utf-8")) if "[tool.ruff" in each.text]
+    (tmp_path / "pyproject.toml").write_text(setting.text)
+    for proto in list(
+        tmp_path.glob("*.proto")
+    ):  # ruff sorts imports by whether a module is the project's own
+        (tmp_path / f"{proto.stem}_pb2.py").touch()
+        (tmp_path / f"{proto.stem}_pb2_grpc.py").touch()
+    own_rules = '--config=lint.external=["TID251"]'  # as in the porting guide, for its comments
+    check(tmp_path, "ruff", "check", own_rules, *(name for names in services.values() for name in names))
+
+
+@pytest.mark.nightly_long_form
+@long_only  # as in `make check`, the first run installs the generators
+def test_strict_mypy_accepts_them(services, tmp_path):
+    for proto in list(tmp_path.glob("*.proto")):  # one by one, because they reuse the names of messages
+        run_protoc(tmp_path, [proto.name], tmp_path)
+    check(tmp_path, "mypy", "--strict", *services.pop(GUIDE))
+    others = [name for names in services.values() for name in names]
+    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", *others)
