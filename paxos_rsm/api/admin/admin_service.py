@@ -134,6 +134,9 @@ class AdminService:
             snapshot_slot=status.snapshot_slot,
             learner=is_learner(status, identity.member_id),
             upgrade_is_unsaved=status.upgrade_is_unsaved,
+            awaits_own_version=not self._replica.executes_commands,
+            pause_remaining_ms=status.pause_remaining_ms,
+            conversions_differ=status.conversions_differ,
         )
         self.differences.add_status(answer)
         self._hosting.add_status(answer, self._replica.state)

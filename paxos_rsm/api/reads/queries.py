@@ -23,7 +23,7 @@ from paxos_rsm.api.observers import CallCounter
 from paxos_rsm.api.reads.large_answers import LargeAnswers
 from paxos_rsm.api.reads.stream_lanes import StreamLane
 from paxos_rsm.api.reads.waiting_queries import WaitingQueries
-from paxos_rsm.core.replica.handle import ReplicaHandle
+from paxos_rsm.core.replica.handle import BLOCKED, ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.failures import describe_failure
@@ -121,7 +121,7 @@ class PendingQuery(abc.ABC):
         if self._is_cancelled:
             return
         if applied_slot is None:
-            self._fail(Unavailable(UNCONFIRMED))
+            self._fail(Unavailable(BLOCKED if self._queries.replica.is_blocked else UNCONFIRMED))
         elif self.is_paced and self._waits_until is not None:
             queries = self._queries
             queries.waiting.add_due(

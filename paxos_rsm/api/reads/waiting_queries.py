@@ -43,6 +43,7 @@ class WaitingQueries:
 
     def __init__(self, replica: ReplicaHandle) -> None:
         interfaces = replica.state.interfaces
+        self._replica = replica
         self.closed = False
         self.time = QueryTime(replica)
         self._loop = asyncio.get_running_loop()
@@ -72,6 +73,8 @@ class WaitingQueries:
     def _installing(self, begins: bool) -> None:
         self._is_restoring = begins
         self._lanes.defer(begins)
+        if self._replica.is_blocked:  # no change will come here, so the callers should move on
+            self._loop.call_soon(self._end_all)
 
     def _part_of(self, request: bytes) -> object:
         """Returns the state that a query reads. If that is unknown, returns a value that equals no other."""
@@ -110,6 +113,9 @@ class WaitingQueries:
     def close(self) -> None:
         self.closed = True
         self.time.close()
+        self._end_all()
+
+    def _end_all(self) -> None:
         for wake in [*self._waiting, *self._in_lanes]:
             self._end(wake)
 

@@ -42,6 +42,7 @@ from paxos_rsm.api.sessions.session_frames import FrameIntake, SessionFrames
 from paxos_rsm.api.sessions.session_outbox import SessionOutbox
 from paxos_rsm.api.sessions.session_reads import SessionRead, SessionReads
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX
+from paxos_rsm.core.replica.handle import BLOCKED
 from paxos_rsm.errors import (
     InvalidArgument,
     PaxosRsmError,
@@ -107,6 +108,7 @@ class SessionService:
             replica, self._line, self.frame_bytes_max, slow, busiest, self.schedule_keepalives, queries.counts
         )
         self.identities.watch(self._rights_changed)
+        replica.watch_install(self._end_streams_if_blocked)
 
     def knows(self, incarnation: int) -> bool:
         """Whether an incarnation is or was a member of this cluster. Accepts 0, which older clients send."""
@@ -131,6 +133,7 @@ class SessionService:
             frame_bytes_max=self.frame_bytes_max - (CALLER_BYTES_MAX if caller else 0),
             incarnation=self.incarnation if self.knows(self.incarnation) else 0,
             no_store=not self.has_store,
+            is_service=self.replica.state.interfaces.pausing is not None,
         )
 
     def ping_answer(self, read_id: int) -> pb.ReadResults:
@@ -164,6 +167,14 @@ class SessionService:
         self.streams[stream] = None
         call.on_message, call.on_end = stream.received, stream.all_received
         call.on_drained, call.on_waiting = stream.outbox.write, self.schedule_keepalives
+        if self.replica.is_blocked:
+            stream.end(Unavailable(BLOCKED))
+
+    def _end_streams_if_blocked(self, _is_installing: bool) -> None:
+        """Sends the clients to other members, where their sessions continue."""
+        if self.replica.is_blocked:
+            for stream in self.streams:
+                stream.end(Unavailable(BLOCKED))
 
     def schedule_keepalives(self) -> None:
         """Starts to send keepalives to the clients whose messages wait, for as long as any do."""

@@ -110,6 +110,16 @@ class PendingReads:
             for done in group.reads:
                 done(applied_slot)
 
+    def fail_all(self) -> None:
+        """Fails every read as if there were no leader, because this server will not apply its index soon."""
+        groups = [*self.requested.values(), *self.granted]
+        failed = self.queued + [done for group in groups for done in group.reads]
+        self.queued = []
+        self.requested = {}
+        self.granted = []
+        for done in failed:
+            done(None)
+
     def tick(self, ticks: int, resend_ticks: int, *, has_leader: bool) -> None:
         """Asks again if the last request is late. Fails the queued reads after ``resend_ticks`` without a leader."""
         if self._is_retry_due and any(group.reads for group in self.requested.values()):

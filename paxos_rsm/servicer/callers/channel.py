@@ -13,6 +13,7 @@ import grpc
 
 from paxos_rsm.errors import ClientError
 from paxos_rsm.rpc.failures import ERRORS
+from paxos_rsm.rpc.paused import LAST_ATTEMPT_S, RESEND_S, ServicePaused
 from paxos_rsm.servicer.messages import calls
 from paxos_rsm.servicer.messages.schema import NO_PROTO_PLUS, UserMethod, find_method, wrong_message
 from paxos_rsm.wire.codes import StatusCode, StatusError
@@ -23,6 +24,8 @@ REPLY_S = 0.5
 """Seconds in which the reply must arrive when the last wait has ended."""
 REMEMBER_S = 60.0
 """Seconds for which a method counts as a command. An upgrade can turn it into a query."""
+NO_DEADLINE_S = 1e9
+"""More seconds than any real deadline leaves. A blocking grpcio server reports more for a call without one."""
 RESTORED = "the cluster was restored from a backup, so this stream may have missed responses"
 
 ServiceError = grpc.aio.AioRpcError
@@ -41,7 +44,8 @@ class ServiceChannel:
         bank.Transfer(request, timeout=5)
 
     Calls take ``timeout`` and ``metadata``, and raise ``grpc.RpcError``. After UNKNOWN, the call may have been
-    executed. Without ``timeout``, the client's timeout applies, but a query may wait indefinitely for a change.
+    executed. Without ``timeout``, the client's timeout applies, but a query may wait indefinitely for a change. A
+    command waits out the pause of an upgrade within that time, or else fails with UNAVAILABLE.
 
     A streaming method returns a generator. The stream begins when you first read it, and ends when you close it. If its
     member fails, it continues at another one. After a restore from a backup, it fails with ABORTED.
@@ -123,6 +127,7 @@ class ForwardedCall:
     ``NO_ANSWER``          the same call, as a waiting query
     a page of a stream     the page's next query, or the end after the last page
     "this is a command"    the same call, as a command
+    ``ServicePaused``      the same command, if the call has more time than a request
     any other              the end, with this response or failure
     =====================  ===========================================================
     """
@@ -150,14 +155,30 @@ class ForwardedCall:
     def __iter__(self) -> Iterator[Any]:
         with _as_rpc_errors():
             while self._next:
-                yield from self._receive(self._send())
+                try:
+                    result = self._send()
+                except ServicePaused:
+                    if self._outlasts_request():
+                        continue
+                    raise
+                yield from self._receive(result)
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         with _as_rpc_errors():
             while self._next:
-                result = await self._send()
+                try:
+                    result = await self._send()
+                except ServicePaused:
+                    if self._outlasts_request():
+                        continue
+                    raise
                 for response in self._receive(result):
                     yield response
+
+    def _outlasts_request(self) -> bool:
+        """Whether the call has time for another request. A client waits out a pause only for one request's timeout."""
+        left_s = self._deadline - time.monotonic()
+        return RESEND_S + LAST_ATTEMPT_S < left_s < NO_DEADLINE_S
 
     def _send(self) -> Any:
         """Returns the next result, or an awaitable of it if the client is asynchronous."""

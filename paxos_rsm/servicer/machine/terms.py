@@ -68,8 +68,8 @@ class Terms:
         if missing:
             raise MachineFailed(
                 f"the cluster uses {missing}, which this code lacks or changes. Put it back, {RESTART}. To remove it, "
-                "first run a version that lists it in retired_names, and stop that cleanly. For any other change, stop "
-                "all members, and raise both code_version and oldest_compatible_version (docs/build/changing-code.md)"
+                "first run a version that lists it in retired_names, and stop that cleanly. For any other change, "
+                "raise both code_version and oldest_compatible_version (docs/build/changing-code.md)"
             )
         renamed = lacking_names(self.methods, implemented, in_json=True)
         if renamed:

@@ -5,7 +5,7 @@ retries needs an idempotency key.
 
 A call usually waits only for the session's timeout, so that its caller can try another member. A call with a deadline
 but no key waits until that deadline, because giving up earlier would only lose the outcome. That exception does not
-apply while an upgrade pauses commands.
+apply at a member whose new code waits for a pause, because the others may be serving.
 """
 
 import math
@@ -15,7 +15,7 @@ from paxos_rsm import errors
 from paxos_rsm.api.embedded_client import STOPPED
 from paxos_rsm.api.methods import status_of_error
 from paxos_rsm.servicer.messages import calls
-from paxos_rsm.servicer.port.resources import PAUSED, PortResources
+from paxos_rsm.servicer.port.resources import PortResources
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.metadata import encode_metadata
 from paxos_rsm.wire.server_call import ServerCall
@@ -53,7 +53,7 @@ class PortCommand:
             return
         if call.incoming is not None:
             call.incoming.arrived()  # after a wait for memory, the budget would take the client for slow
-        if self._has_key or call.deadline is None or port.machine.awaits_own_version:
+        if self._has_key or call.deadline is None or port.queries.replica.awaits_pause:
             timeout_s = None  # that of the session
         else:
             timeout_s = math.inf
@@ -76,6 +76,9 @@ class PortCommand:
     def set_result(self, result: bytes) -> None:
         """Sends the result to the caller as soon as there is memory for it."""
         call = self._call
+        if result == calls.STARTING:
+            self._port.client.send_again(self._command, self)
+            return
         self._port.client.forget(self)
         if not self._port.reserve_for_result(call, result, partial(self.set_result, result)):
             return
@@ -86,6 +89,5 @@ class PortCommand:
 
     def set_exception(self, error: BaseException) -> None:
         if calls.may_retry(error, has_key=self._has_key):
-            reason = PAUSED if self._port.machine.awaits_own_version else str(error)
-            error = errors.Unavailable(reason)
+            error = errors.Unavailable(str(error))
         self._call.fail(*status_of_error(error))

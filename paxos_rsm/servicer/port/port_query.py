@@ -7,10 +7,11 @@ from paxos_rsm.api.embedded_client import STEP_S, STOPPED
 from paxos_rsm.api.methods import status_of_error
 from paxos_rsm.api.reads.queries import UNCONFIRMED, PendingQuery
 from paxos_rsm.api.reads.stream_lanes import StreamLane
+from paxos_rsm.rpc.paused import PAUSED
 from paxos_rsm.servicer.machine.service_machine import local_state_of
 from paxos_rsm.servicer.machine.streams import WAS_FULL
 from paxos_rsm.servicer.messages import calls
-from paxos_rsm.servicer.port.resources import PAUSED, PortResources
+from paxos_rsm.servicer.port.resources import PortResources
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.metadata import encode_metadata
 from paxos_rsm.wire.server_call import ServerCall
@@ -60,12 +61,15 @@ class PortQuery(PendingQuery):
 
     def expire(self) -> None:
         """Fails a query that has waited too long for a leader."""
-        is_paused = self._has_new_time and self._port.machine.awaits_own_version
+        is_paused = self._has_new_time and not self._queries.replica.executes_commands
         self._call.fail(StatusCode.UNAVAILABLE, PAUSED if is_paused else UNCONFIRMED)
 
     def _fail(self, error: errors.PaxosRsmError) -> None:
-        """Asks again until :meth:`expire`, so that the query outlasts an election."""
-        self._queries.loop.call_later(STEP_S, self.begin)
+        """Asks again until :meth:`expire`, so that the query outlasts an election. A blockage can last much longer."""
+        if self._queries.replica.is_blocked:
+            self._call.fail(StatusCode.UNAVAILABLE, str(error))
+        else:
+            self._queries.loop.call_later(STEP_S, self.begin)
 
     def _confirmed(self, applied_slot: int | None) -> None:
         if applied_slot is not None:

@@ -10,8 +10,6 @@ from paxos_rsm.api.reads.queries import Queries
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.wire.server_call import ServerCall
 
-PAUSED = "this call waits until every member runs the new code_version, or is removed"
-
 
 class PortResources:
     """Gives calls access to the member, and keeps them within its memory budget.

@@ -6,7 +6,6 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.errors import MachineFailed
 from paxos_rsm.server.monitoring.reported_pause import describe_pause
 from paxos_rsm.util.addresses import host_and_port
 from paxos_rsm.wire.codes import RpcError
@@ -114,12 +113,13 @@ async def test_commands_wait_for_the_last_member_and_the_cluster_names_it(way_on
             assert not describe_pause([await second.call("Admin/Status")])
 
 
-async def test_a_paused_leader_logs_no_command_of_old_code_and_can_go_back():
+async def test_a_new_leader_logs_no_command_of_old_code_and_can_go_back():
     async with stopped_cluster() as start:
         new, old = await start(0, Doubling()), await start(1, Till())
         old.node.start_election = lambda: None
         assert "DEADLINE_EXCEEDED" in await call(old, ADD, 100)
-        assert "older code" in describe_pause([await each.call("Admin/Status") for each in (new, old)])
+        assert not new.replica.is_blocked
+        assert "n1 cannot serve" in describe_pause([await each.call("Admin/Status") for each in (new, old)])
         await new.server.stop()
         await new.server.wait()
         back = await start(0, Till())
@@ -127,16 +127,15 @@ async def test_a_paused_leader_logs_no_command_of_old_code_and_can_go_back():
         assert await call(back, ADD, 1) == 6
 
 
-async def test_a_paused_follower_stops_under_a_leader_with_old_code_and_can_go_back():
+async def test_a_new_follower_pauses_a_leader_with_old_code_and_can_go_back():
     async with stopped_cluster() as start:
         old = [await start(index, Till()) for index in (0, 1)]
         assert await call(old[0], ADD, 1) == 6
         new = await start(2, Doubling())
-        assert await call(old[0], ADD, 1) == 7
-        with pytest.raises(MachineFailed, match="earlier code"):
-            await new.server.wait()
+        await until(lambda: new.loop.replica.machine.terms.is_paused)
+        assert await call(new, GET) == 6
         await new.server.stop(0)
-        new.host.files.remove("/data/machine")
+        assert await call(old[0], ADD, 1) == 7
         assert await call(await start(2, Till()), GET, 7) == 7
 
 

@@ -32,7 +32,7 @@ from paxos_rsm.core.replica.timing.notices import Notices, member_frame
 class LineState(Enum):
     """Says whether the line of outgoing frames waits, and for what.
 
-    A pause or a missing leader needs no state, because the router drops the line then.
+    A policy that defers frames or a missing leader needs no state, because the router drops the line then.
     """
 
     MOVING = auto()
@@ -77,8 +77,8 @@ class FrameRouter:
         """Sends the line, lets it wait, or drops it until the frames can be resent."""
         node, local, route = self._node, self._local, self._node.route
 
-        # 1. A paused service logs nothing. Its frames are resent after the pause.
-        if self._policy.is_paused:
+        # 1. A service logs nothing that its code could not apply. Its frames are resent in the next phase.
+        if self._policy.defers_frames:
             self.forget_sent()
             local.dequeue(len(local.outgoing))
             return
@@ -125,7 +125,7 @@ class FrameRouter:
 
     def forwarded(self, sender: NodeId, forward: Forward) -> None:
         """Queues another member's frames if this server leads, and otherwise relays them to the leader."""
-        if self._policy.is_paused:
+        if self._policy.defers_frames:
             return  # they come from a member with old code, which resends them
         if not self._policy.intercept(forward.frames):
             self._log_time_before(forward.frames)

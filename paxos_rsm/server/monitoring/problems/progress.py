@@ -59,6 +59,8 @@ def lagging_members(answering: Sequence[pb.ServerOverview]) -> Iterator[pb.Probl
     """Yields a problem for each member that is far behind the others, or needs a snapshot."""
     decided_slot = max((server.status.decided_slot for server in answering), default=0)
     for server in answering:
+        if server.status.awaits_own_version and not server.status.pause_remaining_ms:
+            continue  # its code applies nothing until a pause, and another check says so
         name = server.status.name
         applied_slot = server.status.applied_slot
         lag_slots = decided_slot - applied_slot

@@ -342,6 +342,17 @@ def test_a_fetch_waits_until_the_peer_has_a_snapshot_that_is_new_enough():
     assert pair.a.finished == [60]
 
 
+def test_an_early_request_is_answered_as_soon_as_its_snapshot_exists(transfer):
+    pass_ticks(transfer)
+    transfer.asked(A, FetchSnapshot(50, 0))
+    transfer.asked(B, FetchSnapshot(50, 0))
+    transfer.lost(B)
+    transfer.offer(40)
+    assert transfer.take() == ([], [])
+    transfer.offer(60)
+    assert transfer.take() == ([], [ReadPart(A, 60, 0)])
+
+
 def test_a_request_for_an_impossible_slot_does_not_block_other_peers(transfer):
     transfer.asked(A, FetchSnapshot(1 << 60, 0))
     transfer.asked(B, FetchSnapshot(50, 0))

@@ -1,0 +1,118 @@
+"""What a member does while its code cannot execute the next slot (protocol.md, "The pause").
+
+Only a snapshot takes it past that slot. A snapshot helps most after a change of the terms, because the entries after a
+pause or after a new version need no earlier code. So the member reads on in its decided log until it finds one.
+"""
+
+import logging
+from collections.abc import Iterator
+from dataclasses import replace
+
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.paxos.log import entry_bytes
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.types import Batch, Entry, Slot, split_frames
+from paxos_rsm.core.replica.kinds.pause_steps import ConnectedCodes
+from paxos_rsm.core.replica.timing.notices import has_new_form
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.base import VERSION
+from paxos_rsm.machines.frames import Frame
+
+log = logging.getLogger(__name__)
+
+LEADERLESS_TIMEOUTS = 5
+"""Election timeouts without a leader between two warnings."""
+NEEDS_EARLIER_CODE = (
+    "the log has entries of version {}, which this code cannot execute because of oldest_compatible_version, and no "
+    "member leads. Start the voter that ran that version last with the earlier code, or with a fix of it that keeps "
+    "its versions, and the others with the new code. When all are ready, upgrade that voter too "
+    "(docs/operate/stopped-members.md)"
+)
+
+
+def frames_in(entry: Entry) -> Iterator[Frame]:
+    """Yields the frames that a state machine would see. Applying the entry reports a batch that is damaged."""
+    if type(entry) is not Batch:
+        return
+    try:
+        encoded = split_frames(entry.data)
+    except ValueError:
+        return
+    for frame in map(decode_frame, encoded):
+        if isinstance(frame, Frame):
+            yield frame
+
+
+class Blockage:
+    """Exists from the slot that blocks this member until a snapshot is installed.
+
+    Invariants:
+
+    - The node waits for its state, so it votes, but neither applies nor leads.
+    - Each decided slot is scanned once, beginning with the blocking one, which may also hold the pause.
+    - The log stays bounded, because a snapshot is wanted after ``log_bytes_max`` even without a change of the terms.
+    """
+
+    def __init__(
+        self, node: Node, terms_version: int, oldest_compatible_version: int, log_bytes_max: int
+    ) -> None:
+        self._node = node
+        self._oldest_compatible_version = oldest_compatible_version
+        self._log_bytes_max = log_bytes_max
+        self._scanned_through: Slot = node.released_through
+        self._scanned_bytes = 0
+        self._wanted_slot: Slot | None = None
+        self._needed_version = terms_version
+        """The latest version so far that this code cannot execute. The log may have a later one than the state."""
+        self._leaderless_ticks = 0
+        self._was_hopeless = False
+        """Whether no member could execute the log at the last warning."""
+
+    def wanted_slot(self) -> Slot | None:
+        """Returns the slot that a useful snapshot must cover, or None if the log shows none yet."""
+        self._scan()
+        return self._wanted_slot
+
+    def _scan(self) -> None:
+        while self._scanned_through < self._node.decided_through:
+            self._scanned_through += 1
+            entry = self._node.entry_at(self._scanned_through)
+            self._scanned_bytes += entry_bytes(entry)
+            for frame in frames_in(entry):
+                self._note(frame)
+        if self._wanted_slot is None and self._scanned_bytes > self._log_bytes_max:
+            self._wanted_slot = self._scanned_through
+
+    def _note(self, frame: Frame) -> None:
+        if has_new_form(frame.timeouts):
+            self._wanted_slot = self._scanned_through
+        for timer, version in frame.timeouts:
+            if timer == VERSION and version < self._oldest_compatible_version:
+                self._needed_version = max(self._needed_version, version)
+
+    def watch_for_leader(self, ticks: int, members: ConnectedCodes, *, is_fetching: bool) -> None:
+        """Says what to do if no member leads for long. Raises MachineFailed if waiting cannot change that."""
+        node = self._node
+        if node.route is not None or is_fetching:
+            self._leaderless_ticks = 0
+            self._was_hopeless = False
+            return
+        self._leaderless_ticks += ticks
+        if self._leaderless_ticks <= LEADERLESS_TIMEOUTS * node.election_ticks:
+            return
+        self._leaderless_ticks = 0
+        self._scan()
+        remedy = NEEDS_EARLIER_CODE.format(self._needed_version)
+        is_hopeless = self._is_hopeless(members)
+        if is_hopeless and self._was_hopeless:
+            raise MachineFailed(remedy)
+        self._was_hopeless = is_hopeless
+        log.warning("%s", remedy)
+
+    def _is_hopeless(self, members: ConnectedCodes) -> bool:
+        """Whether all members are new, and none is silent or busy. Such a one may be loading a useful snapshot."""
+        node = self._node
+        if not replace(members, version=self._needed_version).all_are_new:
+            return False
+        others = members.configuration.everybody - {node.me}
+        return all(node.hears(peer) and not node.election.is_busy(peer) for peer in others)
