@@ -37,6 +37,7 @@ from tests.campaigns.programs.object_events import events
 from tests.campaigns.programs.object_leases import object_leases
 from tests.campaigns.programs.object_time import object_time
 from tests.campaigns.programs.overload import overload
+from tests.campaigns.programs.rollout import rollout
 from tests.campaigns.programs.runners import intervals, leaders, partitions
 from tests.campaigns.programs.seats import seats
 from tests.campaigns.programs.shared_state import barriers, groups, updates, views
@@ -56,7 +57,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal, declared_journal),
+        *(barriers, groups, updates, views, journal, declared_journal, rollout),
         *(
             examples.cashier,
             examples.worker,

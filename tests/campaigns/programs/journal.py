@@ -214,10 +214,8 @@ async def declared_journal(world, work_s):
     await journal(world, work_s, DECLARED_RELEASES)
 
 
-async def journal(world, work_s, releases=RELEASES):
-    """Half of the seeds heal the world before the full stop, because faults excuse many refusals."""
-    model, draw = JournalModel(world.fail), world.random
-    operator = JournalOperator(world, model, releases)
+def start_users(operator):
+    world = operator.world
     users = [
         JournalUser(operator, "session", lambda: SessionCalls(operator.cluster.client())),
         JournalUser(operator, "plain", lambda: PlainCalls(operator)),
@@ -225,6 +223,14 @@ async def journal(world, work_s, releases=RELEASES):
     processes = [world.process(user.write, name=user.name) for user in users]
     for process in (*processes, world.process(read, users, name="reader")):
         process.on_error = world.fail
+    return users
+
+
+async def journal(world, work_s, releases=RELEASES):
+    """Half of the seeds heal the world before the full stop, because faults excuse many refusals."""
+    model, draw = JournalModel(world.fail), world.random
+    operator = JournalOperator(world, model, releases)
+    users = start_users(operator)
 
     @asynccontextmanager
     async def idle_client(endpoint, remind_ms):
@@ -253,14 +259,14 @@ async def journal(world, work_s, releases=RELEASES):
 
 async def finish(operator, users):
     """Checks that the service has resumed, and that all members and clients end with the model's journal."""
-    model, members = operator.model, operator.members
-    while not operator.all_follow(INCOMPATIBLE):
+    model, members, version = operator.model, operator.members, operator.newest_version
+    while not operator.all_follow(version):
         await operator.until(
-            lambda: operator.all_follow(INCOMPATIBLE) or any(each.refusal for each in members),
+            lambda: operator.all_follow(version) or any(each.refusal for each in members),
             "all members resume",
         )
-        await operator.replace_stopped()
-    await operator.until(lambda: all(each.newest_version == INCOMPATIBLE for each in users), "writes resume")
+        operator.restart_stopped()
+    await operator.until(lambda: all(each.newest_version == version for each in users), "writes resume")
     operator.may_write = False
     await operator.until(lambda: not operator.writers, "the writers finish")
     await operator.until(lambda: not model.due_ms, "every deadline fires")

@@ -1,4 +1,4 @@
-"""Three releases of a replicated gRPC service, in two series, and the model that checks what they execute."""
+"""Four releases of a replicated gRPC service, in two series, and the model that checks what they execute."""
 
 import json
 from bisect import insort
@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from importlib import import_module
 
 from paxos_rsm.grpcio import ServiceMachine, no_side_effects
+from paxos_rsm.machines.pausing import logged_terms_of
 from paxos_rsm.servicer.machine.streams import FULL_STEPS
 from tests.support.protos import compiled
 
@@ -33,7 +34,7 @@ message Line {
 }
 """
 POST, READ = "/journal.Journal/Post", "/journal.Journal/Read"
-FIRST, GATED, INCOMPATIBLE = 1, 2, 3
+FIRST, GATED, INCOMPATIBLE, LAST = 1, 2, 3, 4
 """The versions of the releases."""
 PAGE_LINES = 25
 CLOCK_ERROR_MS = 100
@@ -97,6 +98,7 @@ class BaseJournal(ServiceMachine, stubs.JournalServicer):
         }
         line = Line(index=len(self.lines), **fields)
         self.lines.append(self.stored(fields))
+        self.model.require(not logged_terms_of(self).is_paused, "a pause executes nothing", line)
         self.model.executed(line, self.cluster_version)
         return line
 
@@ -130,6 +132,24 @@ class IncompatibleJournal(FirstJournal):
     def load(self, state):
         saved = json.loads(state)
         self.lines, self.reminders = saved if self.cluster_version < INCOMPATIBLE else saved.values()
+
+
+class LastJournal(FirstJournal):
+    """Changes both again, and loads the dump of every earlier release."""
+
+    code_version = oldest_compatible_version = LAST
+
+    def behaviour(self):
+        return LAST
+
+    def dump(self):
+        return json.dumps([self.reminders, self.lines]).encode()
+
+    def load(self, state):
+        if self.cluster_version < LAST:
+            IncompatibleJournal.load(self, state)
+        else:
+            self.reminders, self.lines = json.loads(state)
 
 
 @dataclass
@@ -188,13 +208,18 @@ class MigratedJournal(DeclaredJournal):
         return fields
 
 
+class LastDeclaredJournal(MigratedJournal):
+    code_version = oldest_compatible_version = LAST
+    behaviour = LastJournal.behaviour
+
+
 def releases(*classes):
     """Returns them by version. All have the same name, because a server compares only such classes after a crash."""
     return {cls.code_version: type("Journal", (cls,), {"__module__": __name__}) for cls in classes}
 
 
-RELEASES = releases(FirstJournal, GatedJournal, IncompatibleJournal)
-DECLARED_RELEASES = releases(DeclaredJournal, GatedDeclaredJournal, MigratedJournal)
+RELEASES = releases(FirstJournal, GatedJournal, IncompatibleJournal, LastJournal)
+DECLARED_RELEASES = releases(DeclaredJournal, GatedDeclaredJournal, MigratedJournal, LastDeclaredJournal)
 
 
 class JournalModel:
@@ -228,6 +253,7 @@ class JournalModel:
     def executed(self, line, cluster_version):
         require = self.require
         require(line.version <= max(FIRST, cluster_version), "new code executes no old entry", line)
+        require(line.version >= cluster_version, "old code executes no new entry", line)
         if line.index < len(self.lines):
             require(line == self.lines[line.index], "all members execute the same", line)
             return

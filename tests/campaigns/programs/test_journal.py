@@ -1,9 +1,10 @@
-"""The program ``journal`` reaches what it is meant to check, and its model notices each broken rule."""
+"""The programs ``journal`` and ``rollout`` reach their situations, and their model notices each broken rule."""
 
 import pytest
 
+from paxos_rsm.core.replica.kinds.pause_steps import PauseStep
 from paxos_rsm.lab.engine.runner import results
-from tests.campaigns.programs.journal_service import FIRST, GATED, INCOMPATIBLE, JournalModel, Line
+from tests.campaigns.programs.journal_service import FIRST, GATED, INCOMPATIBLE, LAST, JournalModel, Line
 from tests.campaigns.worlds import planned
 
 SITUATIONS = {
@@ -13,13 +14,24 @@ SITUATIONS = {
     *("the pause", "a full stop that must succeed", "a refusal", "going back"),
     *("a deadline at a leader without a quorum", "old code that follows a paused leader"),
 }
+ROLLOUT_SITUATIONS = {
+    *(f"a deadline under version {version}" for version in (FIRST, INCOMPATIBLE, LAST)),
+    *(f"a retry across the upgrade to version {version}" for version in (INCOMPATIBLE, LAST)),
+    *(f"the step {step.name}" for step in PauseStep),
+    *("five members", "a learner", "three versions at once", "going back", "the way out"),
+    *("a snapshot for a blocked member", "a warning without a leader", "a refusal"),
+    *("a late switch", "a pause that shares a slot with commands"),
+}
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)  # the simulator ends a program that hangs
-def test_a_few_seeds_reach_every_situation():
-    missing = set(SITUATIONS)
-    for run, result in results(*planned(["journal"], range(1, 61), work_s=12, traced=True), jobs=1):
+@pytest.mark.parametrize(
+    ("program", "situations"), [("journal", SITUATIONS), ("rollout", ROLLOUT_SITUATIONS)]
+)
+def test_a_few_seeds_reach_every_situation(program, situations):
+    missing = set(situations)
+    for run, result in results(*planned([program], range(1, 61), work_s=12, traced=True), jobs=1):
         assert result.failure is None, f"paxos-rsm sim {run.options}\n{result.failure}"
         missing -= {line.partition(" reached ")[2].strip() for line in result.trace}
         if not missing:
@@ -41,7 +53,8 @@ def executes(cluster_version=GATED, **fields):
         (executes(index=0), "all members execute the same"),
         (executes(index=2), "a member skips no line"),
         (executes(INCOMPATIBLE, version=INCOMPATIBLE), "a version needs all members"),
-        (executes(version=FIRST), "the version never goes back"),
+        (executes(FIRST, version=FIRST), "the version never goes back"),
+        (executes(INCOMPATIBLE), "old code executes no new entry"),
         (executes(time_ms=9), "the time never goes back"),
         (executes(text="a", is_reminder=True, time_ms=5000), "the time is never early"),
         (executes(is_reminder=True), "a deadline fires once"),

@@ -1,0 +1,236 @@
+"""The clients of ``journal`` keep writing while an operator deploys incompatible releases by rolling restarts.
+
+The operator is sometimes hasty, stalls beyond the timeout of the pause, kills members, goes back, or changes to a
+later release halfway. The model checks that code executes only the entries of its own version.
+"""
+
+import asyncio
+import logging
+import re
+from contextlib import suppress
+
+from paxos_rsm.core.replica.kinds.blockage import frames_in
+from paxos_rsm.core.replica.kinds.pause_steps import PauseStep
+from paxos_rsm.core.replica.kinds.policies import ServicePhase
+from paxos_rsm.errors import ClientError
+from paxos_rsm.servicer.machine.upgrades import switch_in
+from tests.campaigns.programs.journal import finish, start_users
+from tests.campaigns.programs.journal_operator import OLD_ENTRY, JournalOperator
+from tests.campaigns.programs.journal_service import (
+    DECLARED_RELEASES,
+    FIRST,
+    INCOMPATIBLE,
+    LAST,
+    RELEASES,
+    JournalModel,
+)
+
+PAUSE_TIMEOUTS_MS = (1000, 2000, 5000, 60_000)
+PATIENCE_S = (0, 1, 10, 10, 10)
+"""Seconds for which the operator waits until a restarted member is ready."""
+STALLS_S = (0, 0, 0, 0.3, 6)
+STUCK_S = 25
+"""Seconds without faults after which the operator takes the way out. Blocked members have warned several times."""
+
+
+class LogWatch(logging.Handler):
+    """Notes the situations that only the members' logs show."""
+
+    def __init__(self, operator):
+        super().__init__()
+        self._operator = operator
+
+    def emit(self, record):
+        message = record.getMessage()
+        for step in PauseStep:
+            if message.endswith(step.value):
+                self._operator.reached(f"the step {step.name}")
+        if OLD_ENTRY in message:
+            self._operator.reached("a warning without a leader")
+            self._operator.needed_versions.add(int(re.search(r"entries of version (\d+)", message)[1]))
+
+
+class RolloutOperator(JournalOperator):
+    """Deploys as docs/build/changing-code.md says. Only members that no member can lead may stop by themselves."""
+
+    def __init__(self, world, model):
+        draw = world.random
+        super().__init__(
+            world,
+            model,
+            draw.choice([RELEASES, DECLARED_RELEASES]),
+            size=draw.choice([3, 3, 3, 5]),
+            pause_timeout_ms=draw.choice(PAUSE_TIMEOUTS_MS),
+        )
+        self.needed_versions = set()
+        """The versions for which blocked members have asked in this deployment."""
+        self._was_blocked = set()
+        self._scanned_slot = 0
+        self._is_log_paused = False
+        if len(self.members) == 5:
+            self.reached("five members")
+
+    def judge(self, member):
+        detail = f"{member.name} stopped: {member.refusal}"
+        self.model.require(OLD_ENTRY in member.refusal, "a member never fails", detail)
+        self.reached("a refusal")
+
+    # ---- observing -----------------------------------------------------------------------------------------
+
+    def watching_members(self):
+        return self._polling(self._look)
+
+    def _look(self):
+        for member in self.members:
+            start = (member.name, member.starts)
+            if member.phase is ServicePhase.BLOCKED:
+                self._was_blocked.add(start)
+            elif member.phase is ServicePhase.PAUSED and start in self._was_blocked:
+                self.reached("a snapshot for a blocked member")
+            if member.replica:
+                self._scan(member.replica.node)
+        if len({member.version for member in self.members if member.replica}) == 3:
+            self.reached("three versions at once")
+
+    def _scan(self, node):
+        """Reads the decided slots that no member has shown yet."""
+        for slot in range(max(self._scanned_slot, node.compacted_through) + 1, node.decided_through + 1):
+            self._scanned_slot = slot
+            frames = list(frames_in(node.entry_at(slot)))
+            for switch in filter(None, (switch_in(frame.timeouts) for frame in frames)):
+                if switch.resumed and not self._is_log_paused:
+                    self.reached("a late switch")
+                self._is_log_paused = bool(switch.paused)
+                if switch.paused and any(frame.commands for frame in frames):
+                    self.reached("a pause that shares a slot with commands")
+
+    # ---- deploying -----------------------------------------------------------------------------------------
+
+    async def add_learner(self):
+        await self.cluster.wait_for_leader(200)
+        async with self.cluster.client(timeout_s=60) as client:
+            member_add = client.member_add
+            client.member_add = lambda url: member_add(url, learner=True)
+            with suppress(ClientError):  # the leader may refuse it while a member is down
+                await self.cluster.add(client)
+                self.reached("a learner")
+
+    async def deploy(self, version, abandoned_version=None):
+        """Upgrades all members. ``abandoned_version`` is a release that first reaches only some of them."""
+        draw, earlier = self.world.random, self.newest_version
+        self.needed_versions.clear()
+        if abandoned_version:
+            await self._restart_in_turn(self._all_but_some(), abandoned_version)
+        elif draw.random() < 0.3:
+            some = self._all_but_some()
+            await self._restart_in_turn(some, version)
+            await self._restart_in_turn(some, earlier)
+            self.reached("going back")
+        if draw.random() < 0.15:
+            await self._replace_all_under_load(version)
+        else:
+            await self._restart_in_turn(self._shuffled(), version)
+        await self._await_version(version, earlier)
+        self.newest_version = version
+
+    def _all_but_some(self):
+        """Leaves a member out, so that no version can begin."""
+        return self._shuffled()[self.world.random.randint(1, len(self.members) - 1) :]
+
+    async def _restart_in_turn(self, members, version):
+        draw = self.world.random
+        for member in members:
+            await self._end(member, kills=draw.random() < 0.2)
+            member.start(version)
+            await self._wait_at_most(draw.choice(PATIENCE_S), lambda member=member: is_ready(member))
+            await self.world.sleep(draw.choice(STALLS_S))
+
+    async def _replace_all_under_load(self, version):
+        await asyncio.gather(*(self._end(member, kills=True) for member in self.members))
+        for member in self.members:
+            member.start(version)
+
+    async def _end(self, member, *, kills):
+        if kills:
+            member.is_enabled = False
+            member.supervised.kill()
+        await member.stop()
+
+    async def _wait_at_most(self, seconds, condition):
+        deadline_s = self.world.now + seconds
+        await self.until(lambda: condition() or self.world.now >= deadline_s, "the time passes")
+        return condition()
+
+    async def _await_version(self, version, earlier):
+        """Waits until all members follow the version. Takes the way out if blocked members ask for it."""
+
+        def has_begun():
+            return any(each.cluster_version == version for each in self.members)
+
+        def has_stopped():
+            return any(each.refusal for each in self.members)
+
+        await self._wait_at_most(STUCK_S, lambda: has_begun() or has_stopped())
+        if not has_begun():
+            await self.heal()
+            await self._wait_at_most(STUCK_S, lambda: has_begun() or has_stopped())
+        if not has_begun():
+            self.model.require(self.needed_versions, "an upgrade finishes, or says why not", version)
+            self.model.require(
+                self.needed_versions <= {earlier}, "the way out names the log's version", earlier
+            )
+            await self._take_way_out(version, earlier)
+        while not self.all_follow(version):
+            await self.until(lambda: self.all_follow(version) or has_stopped(), "the new version begins")
+            for member in self.members:
+                if member.refusal:
+                    member.start(version)
+
+    async def _take_way_out(self, version, earlier):
+        """Lets one voter finish the log with the earlier code."""
+        self.reached("the way out")
+        await asyncio.gather(*(each.stop() for each in self.members))
+        if any(each.cluster_version == version for each in self.members):
+            voter = None  # the version has begun just in time
+        else:
+            voter = self.members[0]
+        for member in self.members:
+            member.start(earlier if member is voter else version)
+        if voter is not None:
+            await self.until(lambda: is_ready(voter), "the earlier code finishes the log")
+            await self._wait_at_most(STUCK_S, lambda: all(map(is_ready, self.members)))
+            await voter.stop()
+            voter.start(version)
+
+
+def is_ready(member):
+    return member.phase not in (None, ServicePhase.BLOCKED) and member.replica.reads.has_caught_up
+
+
+async def rollout(world, work_s):
+    model, draw = JournalModel(world.fail), world.random
+    operator = RolloutOperator(world, model)
+    logging.getLogger("paxos_rsm.core.replica.kinds").addHandler(LogWatch(operator))
+    users = start_users(operator)
+
+    async def heal_later():
+        await world.sleep(4 * work_s)
+        await operator.heal()
+
+    healing = asyncio.create_task(heal_later())
+    async with operator.watching_clocks(), operator.watching_members():
+        await operator.until(lambda: model.acknowledged and operator.all_follow(FIRST), "the service starts")
+        if draw.random() < 0.25:
+            await operator.add_learner()
+        await world.sleep(work_s / 6)
+        if draw.random() < 0.3:
+            await operator.deploy(LAST, abandoned_version=INCOMPATIBLE)
+        else:
+            await operator.deploy(INCOMPATIBLE)
+            await world.sleep(work_s / 6)
+            if draw.random() < 0.5:
+                await operator.deploy(LAST)
+        await world.sleep(work_s / 6)
+        healing.cancel()
+        await operator.heal()
+        await finish(operator, users)
