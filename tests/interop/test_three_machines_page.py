@@ -371,7 +371,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
 
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    declared, make_wheel, *steps, call, _, roll_out, full_stop = (each.text for each in blocks(SERVICE_PAGE))
+    declared, make_wheel, *steps, call, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
     build_bank("1.0", NAMES_THE_CALLER)
     reader.fourth.write(f"{HOME}/deposit.py", DEPOSIT)
     for host in SERVERS:
@@ -409,7 +409,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     versions = "    code_version = oldest_compatible_version = 3\n\n    def Transfer("
     build_bank("2.0", {**NAMES_THE_CALLER, "    def Transfer(": versions})
     reader.wait_for("paxos-rsm status -w json | grep -o '\"applied_slot\": *[0-9]*' | uniq -c", " 3 ")
-    reader.type(full_stop)
+    reader.type(roll_out.replace("bank-1.1", "bank-2.0"))
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 9 @")
     assert deposit("db3", 2382, "callers/ann") == "ann 6"
 

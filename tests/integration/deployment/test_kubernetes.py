@@ -250,3 +250,15 @@ def test_the_pods_meet_the_restricted_security_level():
         assert (context["runAsNonRoot"], context["allowPrivilegeEscalation"]) == (True, False)
         assert context["seccompProfile"] == {"type": "RuntimeDefault"}
         assert context["capabilities"] == {"drop": ["ALL"]}
+
+
+def test_the_probes_that_a_rollout_waits_for_do_not_prolong_a_pause():
+    """A blocked member is not ready, and must stay alive to vote."""
+    documents = yaml.safe_load_all((ROOT / "deploy/kubernetes/paxos.yaml").read_text())
+    [members] = [each for each in documents if each["kind"] == "StatefulSet"]
+    [container] = members["spec"]["template"]["spec"]["containers"]
+    startup, readiness, liveness = (
+        container[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")
+    )
+    assert (startup["periodSeconds"], readiness["periodSeconds"]) == (1, 1)
+    assert startup["httpGet"]["path"] == liveness["httpGet"]["path"] == "/livez"

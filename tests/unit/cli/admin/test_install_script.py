@@ -23,6 +23,7 @@ PROGRAMS = {
 PIP = """
 case "$*" in *--dry-run*) step=check ;; *) step=install ;; esac
 echo "pip $step" >> "$TMPDIR/calls"
+[ $step = check ] || echo "#!${0%/*}/python" > "${0%/*}/new-script"
 case "$*" in *fails_$step*) exit 1 ;; esac
 """
 """Fails for a wheel that is named after the step."""
@@ -162,6 +163,29 @@ def test_a_restart_stops_the_server_between_the_checks_and_the_new_code(machine,
         "daemon-reload",
         "start paxos-rsm",
     ]
+
+
+@pytest.mark.parametrize("host", [[], ["db1"]])
+def test_after_a_preparation_the_server_is_down_without_any_run_of_pip(machine, host):
+    wheel, before = machine.wheel("paxos_rsm"), machine.files()
+    assert machine.install("first", FIRST, "--prepare", *host, wheel) == ""
+    assert machine.calls() == ["pip install"]
+    assert {file: data for file, data in machine.files().items() if ".prepared" not in str(file)} == before
+
+    assert machine.install("first", FIRST, "--restart", *host, wheel) == ""
+    assert machine.calls() == ["stop paxos-rsm", "daemon-reload", "start paxos-rsm"]
+    program = machine.root / "opt/paxos-rsm"
+    assert (program / "bin/new-script").read_text() == f"#!{program}/bin/python\n"
+    assert list(program.parent.glob("paxos-rsm.*")) == []
+
+
+@pytest.mark.parametrize(("name", "code"), [("other", 0), ("fails_install", 1)])
+def test_a_preparation_of_other_code_or_a_failed_one_is_not_used(machine, name, code):
+    machine.install("first", FIRST, "--prepare", machine.wheel(name), code=code)
+    assert machine.calls() == ["pip install"]
+    machine.install("first", FIRST, "--restart", machine.wheel("paxos_rsm"))
+    assert machine.calls()[:3] == ["pip check", "stop paxos-rsm", "pip install"]
+    assert list(machine.root.glob("opt/paxos-rsm.*")) == []
 
 
 def test_only_a_restart_starts_or_reloads_a_service(machine):
