@@ -1,4 +1,4 @@
-"""Runs the three members of docs/build/changing-code.md, for the pages on changed code."""
+"""Runs the three members of docs/build/upgrading-without-a-pause.md, for the pages on changed code."""
 
 import json
 import signal
@@ -15,7 +15,7 @@ class Operator(Reader):
 
     def __init__(self, folder, port, machine):
         super().__init__(folder, port)
-        script, _, starts, export = blocks("docs/build/changing-code.md")[:4]
+        script, _, starts, export = blocks("docs/build/upgrading-without-a-pause.md")[:4]
         (folder / script.file).write_text(self.here(script.text).replace("bank:Bank", machine))
         self.shell(export.text)
         self.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"

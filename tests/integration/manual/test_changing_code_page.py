@@ -1,4 +1,4 @@
-"""Takes the bank through the versions of its page."""
+"""Takes the bank through the versions of the two pages on changed code."""
 
 from contextlib import closing
 
@@ -13,9 +13,10 @@ from tests.manual import ROOT, all_blocks, blocks
 
 pytestmark = pytest.mark.manual
 
-PAGE = "docs/build/changing-code.md"
+PAUSE_PAGE = "docs/build/changing-code.md"
+PAGE = "docs/build/upgrading-without-a-pause.md"
 ALL_BLOCKS = all_blocks((ROOT / PAGE).read_text("utf-8"))
-REPLAYS, PAUSE_WARNING = (each.text for each in ALL_BLOCKS if each.language == "text")
+(REPLAYS,) = (each.text for each in ALL_BLOCKS if each.language == "text")
 
 
 class BankOperator(Operator):
@@ -30,7 +31,7 @@ class BankOperator(Operator):
 
 
 @pytest.mark.timeout(600)
-def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
+def test_a_gated_fix_and_a_removed_field(tmp_path):
     with PortHolder() as holder, closing(BankOperator(tmp_path, holder.take_row(6)[0])) as bank:
         everyone = list(bank.lines)
         bank.edit()
@@ -59,36 +60,38 @@ def test_a_gated_fix_a_removed_field_and_a_full_stop(tmp_path):
         bank.wait_for_text("Cluster version: 2")
         bank.console(refused.text)
 
-        retiring, dropped, *deleting, paid = blocks(PAGE, begin="## Remove a field", end="## Change anything")
+        retiring, dropped, *deleting, paid = blocks(PAGE, begin="## Remove a field")
         for version, diffs, calls in ((3, [retiring], dropped), (4, deleting, paid)):
             bank.edit(*diffs)
             bank.upgrade(*everyone)
             bank.wait_for_text(f"Cluster version: {version}")
             bank.console(calls.text)
 
-        *changes, calls = blocks(PAGE, begin="## Change anything")
-        eventually(bank.has_equal_states, "equal states")
-        bank.stop_members(*everyone)
-        earlier = {name: (tmp_path / name).read_text() for name in FILES}
-        bank.edit(*changes)
-        bank.start_members("n1", "n2")
-        warning = PAUSE_WARNING.strip()
-        bank.wait_for_text(warning)
-        assert warning in " ".join(bank.run("paxos-rsm doctor")[1].split())
-        assert '"cents": "50"' in bank.type("paxos-rsm call Bank GetAccount name=bob")
 
-        bank.stop_members("n1", "n2")  # goes back during the pause
-        for name, text in earlier.items():
-            (tmp_path / name).write_text(text)
+@pytest.mark.timeout(600)
+def test_an_upgrade_with_a_pause_and_the_way_back(tmp_path):
+    *changes, calls, warning = all_blocks((ROOT / PAUSE_PAGE).read_text("utf-8"))
+    with PortHolder() as holder, closing(BankOperator(tmp_path, holder.take_row(6)[0])) as bank:
+        bank.environment["PAXOS_RSM_PAUSE_TIMEOUT_MS"] = "600000"
         bank.edit()
-        bank.start_members(*everyone)
+        bank.start_members(*bank.lines)
         bank.wait_for_members()
-        assert '"cents": "1"' in bank.type("paxos-rsm call Bank Deposit 'name= ' cents=1")
+        bank.console(ALL_BLOCKS[4].text)
 
-        eventually(bank.has_equal_states, "equal states")
-        bank.stop_members(*everyone)
+        earlier = (tmp_path / "bank.py").read_text()
         bank.edit(*changes)
-        bank.start_members(*everyone)
-        bank.wait_for_members()
+        later = (tmp_path / "bank.py").read_text()
+        bank.upgrade("n1")
+        bank.wait_for_text("commands wait")
+        (tmp_path / "bank.py").write_text(earlier)
+        bank.upgrade("n1")
+        assert '"cents": "6"' in bank.type("paxos-rsm call Bank Deposit cents=1")
+
+        (tmp_path / "bank.py").write_text(later)
+        bank.upgrade("n1", "n2")
+        bank.wait_for_text(warning.text.strip())
+        assert warning.text.strip() in " ".join(bank.run("paxos-rsm doctor")[1].split())
+        assert '"cents": "500"' in bank.type("paxos-rsm call Bank GetAccount name=ann")
+        bank.upgrade("n3")
         bank.console(calls.text)
         eventually(bank.has_equal_states, "equal states")
