@@ -25,6 +25,6 @@ as the command, and never imports the user's code. A *worker* runs one version o
       debugger.py             keeps pdb's `q` from ending the worker
       fatal_errors.py         explains why the worker ends, with stub_advice.py for a missing stub
 
-The worker prints through ``terminal.py`` and ``tracebacks.py``. ``muting.py`` silences the user's code during replays
-and checks. ``folder.py`` names the files that both processes keep.
+The worker prints through ``terminal.py``. ``muting.py`` silences the user's code during replays and checks.
+``folder.py`` names the files that both processes keep.
 """

@@ -16,7 +16,6 @@ from paxos_rsm.dev.calls import DevCallKind
 from paxos_rsm.dev.check_budget import CheckBudget
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import say
-from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.servicer.machine.service_machine import declared_codec_of
 from paxos_rsm.servicer.state.codec import DeclaredCodec
@@ -24,6 +23,7 @@ from paxos_rsm.util.states.compare import differences, first_differences, paired
 from paxos_rsm.util.states.outline import Outline, TooLarge, state_of
 from paxos_rsm.util.states.show import lines_of_state
 from paxos_rsm.util.structs import record
+from paxos_rsm.util.tracebacks import users_traceback
 
 VALUES_MAX = 50_000
 """Maximum values in a state that is checked. One check of a larger state could make the waiting calls time out."""

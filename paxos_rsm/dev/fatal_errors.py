@@ -2,8 +2,8 @@
 
 from paxos_rsm.dev.stub_advice import advice_for
 from paxos_rsm.dev.terminal import say
-from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError
+from paxos_rsm.util.tracebacks import users_traceback
 
 WOULD_STOP_CLUSTER = (
     "This would stop every member of a cluster. It runs again after a save, unless you start with --fresh"

@@ -9,9 +9,9 @@ from paxos_rsm.dev.printer import CallPrinter
 from paxos_rsm.dev.runner import EntryRunner
 from paxos_rsm.dev.stalls import StallWatch
 from paxos_rsm.dev.terminal import say_call
-from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.servicer.messages.calls import decode_result
 from paxos_rsm.servicer.port.counts import SENT_AGAIN
+from paxos_rsm.util.tracebacks import users_traceback
 
 QUERY_HAS_CHANGED = "the query {} has changed the state, which would change only one member"
 FAILED_AFTER_CHANGE = "{} has failed after a change, which stays. Check first, and then change the state"

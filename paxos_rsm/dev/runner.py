@@ -7,7 +7,6 @@ from typing import Any
 from paxos_rsm.dev.journal import JournalEntry
 from paxos_rsm.dev.printer import CallPrinter
 from paxos_rsm.dev.terminal import readable
-from paxos_rsm.dev.tracebacks import users_traceback
 from paxos_rsm.machines.base import Position, StateMachine, Timeout
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.servicer.machine.dispatch import RAISED
@@ -15,6 +14,7 @@ from paxos_rsm.servicer.machine.observer import CallObserver, Responses
 from paxos_rsm.servicer.messages.calls import decode_result
 from paxos_rsm.servicer.messages.schema import UserMethod
 from paxos_rsm.util.printable import printable
+from paxos_rsm.util.tracebacks import users_traceback
 
 
 class EntryRunner(CallObserver):

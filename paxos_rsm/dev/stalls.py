@@ -7,8 +7,8 @@ import traceback
 from typing import NoReturn
 
 from paxos_rsm.dev.terminal import say
-from paxos_rsm.dev.tracebacks import users_frames
 from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.tracebacks import users_frames
 
 STALL_S = 2.0
 """Seconds between two looks at the running call. A call that is running at both is reported."""

@@ -2,15 +2,14 @@
 
 import asyncio
 import os
-import re
 import select
-import sys
 from contextlib import suppress
 
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import STDIN, is_background_job
 from paxos_rsm.util.printable import printable
-from paxos_rsm.util.states.outline import Outline, outline_of, state_of
+from paxos_rsm.util.states.expressions import evaluate, is_expression
+from paxos_rsm.util.states.outline import Outline, state_of
 from paxos_rsm.util.states.show import lines_of_state, lines_of_value
 
 POLL_S = 0.05
@@ -19,7 +18,6 @@ INPUT_BYTES_MAX = 4096
 SCREEN_LINES = 24
 """Lines beyond which the output ends with a hint on how to see less."""
 HINT = "Before Enter, you can type a text to search for, or an expression about self"
-MENTIONS_SELF = re.compile(r"\bself\.")
 
 
 async def show_state_on_enter(machine: object) -> None:
@@ -56,8 +54,8 @@ def say_state(machine: object, typed: str = "") -> None:
     """Prints the value of an expression about ``self``, or the parts of the state that contain the typed text."""
     typed = typed.strip()
     with muted():
-        if MENTIONS_SELF.search(typed):
-            lines = lines_of_value(typed, _evaluate(typed, machine))
+        if is_expression(typed):
+            lines = lines_of_value(typed, _value_or_error(typed, machine))
         else:
             lines = lines_of_state(state_of(machine), containing=typed)
 
@@ -71,13 +69,8 @@ def say_state(machine: object, typed: str = "") -> None:
         print(f"{len(lines)} lines. {HINT}")
 
 
-def _evaluate(expression: str, machine: object) -> Outline:
-    """Returns the value or the error of an expression, which may use the names of the machine's module."""
+def _value_or_error(expression: str, machine: object) -> Outline:
     try:
-        module = sys.modules[type(machine).__module__]
-        value = eval(expression, {**vars(module), "self": machine})
+        return evaluate(expression, machine)
     except Exception as error:
         return Outline(f"{type(error).__name__}: {error}")
-    if callable(value):
-        return Outline(repr(value))
-    return outline_of(value)

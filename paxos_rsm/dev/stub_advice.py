@@ -14,7 +14,7 @@ from traceback import FrameSummary, extract_tb
 
 from paxos_rsm.dev.sources import Sources, find_sources, protos_in
 from paxos_rsm.dev.stubs import ends_with, stub_of
-from paxos_rsm.dev.tracebacks import users_frames
+from paxos_rsm.util.tracebacks import users_frames
 
 STUB_MODULE = re.compile(r"[\w.]+?_pb2(?=(_grpc)?\b)")
 """Finds ``shop.stock_pb2`` at the start of ``shop.stock_pb2_grpc.StockStub``."""

@@ -1,5 +1,8 @@
-"""Looks at the attributes of a user's machine, for ``paxos-rsm dev`` and the test tools. A server never uses it.
+"""Looks at the state of a user's machine, for ``paxos-rsm dev``, ``paxos-rsm state`` and the test tools.
 
-``outline.py`` copies a state as text, ``compare.py`` lists the differences between two copies, and ``show.py`` prints
-and searches one.
+With an instance, ``outline.py`` copies its attributes as text, ``compare.py`` lists the differences between two copies,
+``show.py`` prints and searches one, and ``expressions.py`` evaluates what the user types.
+
+Without one, ``dumps.py`` compares two dumps, and ``dump_text.py`` prints their changes.
+A server uses only ``dumps.py``.
 """

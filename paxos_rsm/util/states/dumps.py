@@ -1,0 +1,200 @@
+"""Compares two dumps of a user's machine. Every tool and check that finds them different uses this to say where.
+
+Only JSON is taken apart, so no code of the user runs. The rules:
+
+1. Objects are compared by key. A key is *renamed* if a new key of the same object has its value.
+2. Arrays set aside the items that both have, wherever they stand, and pair the rest in order.
+3. If more than SIBLINGS_MAX items of one object or array have the same change, one change stands for all.
+
+The time is proportional to the size of the dumps, times the depth to which their arrays are nested.
+"""
+
+import json
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Any, TypeAlias
+
+SIBLINGS_MAX = 3
+
+_canonical_text = json.JSONEncoder(sort_keys=True, check_circular=False).encode
+
+
+class DumpChangeKind(Enum):
+    """In the order in which changes are listed."""
+
+    LOST = "lost"
+    CHANGED = "changed"
+    RENAMED = "renamed"
+    ADDED = "added"
+    REORDERED = "reordered"
+    """An array has the same items in another order."""
+    RESPELLED = "respelled"
+    """All values are equal, but not the order of keys, the spaces, or the form of a number."""
+    NOT_JSON = "not JSON"
+    """At least one dump cannot be taken apart."""
+
+
+class Several(Enum):
+    """Stands in a path for the keys or indexes of siblings with the same change."""
+
+    ITEMS = "[]"
+
+
+PathStep: TypeAlias = str | int | Several
+
+
+@dataclass(frozen=True, slots=True)
+class DumpChange:
+    """One difference, or the same difference in several places."""
+
+    kind: DumpChangeKind
+    path: tuple[PathStep, ...] = ()
+    old: Any = None
+    new: Any = None
+    """The values at the first place. RENAMED has the new key, and RESPELLED and NOT_JSON have both whole dumps."""
+    places: int = 1
+
+
+def compare_dumps(old: bytes, new: bytes) -> list[DumpChange]:
+    """Returns what differs, the worst first. The list is empty only if the bytes are equal."""
+    if old == new:
+        return []
+    try:
+        changes = _compare(json.loads(old), json.loads(new))
+    except (ValueError, RecursionError):
+        return [DumpChange(DumpChangeKind.NOT_JSON, old=old, new=new)]
+    if not changes:
+        return [DumpChange(DumpChangeKind.RESPELLED, old=old, new=new)]
+    worst_first = list(DumpChangeKind)
+    return sorted(changes, key=lambda change: worst_first.index(change.kind))
+
+
+def _compare(old: Any, new: Any) -> list[DumpChange]:
+    if type(old) is dict and type(new) is dict:
+        return _merged(_changes_of_keys(old, new))
+    if type(old) is list and type(new) is list:
+        return _compare_arrays(old, new)
+    if _is_same_scalar(old, new):
+        return []
+    return [DumpChange(DumpChangeKind.CHANGED, old=old, new=new)]
+
+
+def _is_same_scalar(old: Any, new: Any) -> bool:
+    """Unlike Python's ``==``, this tells ``true`` from 1, and finds NaN equal to itself."""
+    if type(old) is bool or type(new) is bool:
+        return old is new
+    if old == new:
+        return True
+    return bool(old != old and new != new)
+
+
+def _changes_of_keys(old: dict[str, Any], new: dict[str, Any]) -> Iterator[tuple[PathStep, DumpChange]]:
+    """Yields each change in an object, with the key below which it lies."""
+    lost_keys = []
+    for key, value in old.items():
+        if key in new:
+            for change in _compare(value, new[key]):
+                yield key, change
+        else:
+            lost_keys.append(key)
+    added_keys = [key for key in new if key not in old]
+
+    new_names = _new_names(old, lost_keys, new, added_keys)
+    for key in lost_keys:
+        if key in new_names:
+            yield key, DumpChange(DumpChangeKind.RENAMED, new=new_names[key])
+        else:
+            yield key, DumpChange(DumpChangeKind.LOST, old=old[key])
+    taken_names = set(new_names.values())
+    for key in added_keys:
+        if key not in taken_names:
+            yield key, DumpChange(DumpChangeKind.ADDED, new=new[key])
+
+
+def _new_names(
+    old: dict[str, Any], lost_keys: Sequence[str], new: dict[str, Any], added_keys: Sequence[str]
+) -> dict[str, str]:
+    """Gives each lost key the first unused added key that has its value, if there is one."""
+    if not lost_keys or not added_keys:
+        return {}
+    candidates_by_value: defaultdict[str, deque[str]] = defaultdict(deque)
+    for key in added_keys:
+        candidates_by_value[_canonical_text(new[key])].append(key)
+    names = {}
+    for key in lost_keys:
+        candidates = candidates_by_value.get(_canonical_text(old[key]))
+        if candidates:
+            names[key] = candidates.popleft()
+    return names
+
+
+def _compare_arrays(old: list[Any], new: list[Any]) -> list[DumpChange]:
+    old_texts = [_canonical_text(item) for item in old]
+    new_texts = [_canonical_text(item) for item in new]
+    if old_texts == new_texts:
+        return []
+    only_old = _unmatched_indexes(old_texts, new_texts)
+    only_new = _unmatched_indexes(new_texts, old_texts)
+    if not only_old and not only_new:
+        return [DumpChange(DumpChangeKind.REORDERED, old=old, new=new)]
+    return _merged(_changes_of_items(old, only_old, new, only_new))
+
+
+def _unmatched_indexes(texts: Sequence[str], others: Sequence[str]) -> list[int]:
+    """Returns the indexes of the texts for which ``others`` has no partner left."""
+    partners = Counter(others)
+    indexes = []
+    for index, text in enumerate(texts):
+        if partners[text]:
+            partners[text] -= 1
+        else:
+            indexes.append(index)
+    return indexes
+
+
+def _changes_of_items(
+    old: list[Any], only_old: Sequence[int], new: list[Any], only_new: Sequence[int]
+) -> Iterator[tuple[PathStep, DumpChange]]:
+    """Yields each change in an array, with its index. That is the old index, unless the item was added."""
+    for old_index, new_index in zip(only_old, only_new, strict=False):
+        for change in _compare(old[old_index], new[new_index]):
+            yield old_index, change
+    for index in only_old[len(only_new) :]:
+        yield index, DumpChange(DumpChangeKind.LOST, old=old[index])
+    for index in only_new[len(only_old) :]:
+        yield index, DumpChange(DumpChangeKind.ADDED, new=new[index])
+
+
+class _LikeSiblings:
+    """The items of one object or array that have the same kind of change at the same path below them.
+
+    It counts all places, but keeps only the first few changes. So a million like records need no memory here.
+    """
+
+    def __init__(self) -> None:
+        self._first: list[tuple[PathStep, DumpChange]] = []
+        self._places = 0
+
+    def add(self, step: PathStep, change: DumpChange) -> None:
+        self._places += change.places
+        if len(self._first) <= SIBLINGS_MAX:
+            self._first.append((step, change))
+
+    def changes(self) -> list[DumpChange]:
+        """Returns the changes with paths that begin at the parent."""
+        if len(self._first) > SIBLINGS_MAX:
+            _, example = self._first[0]
+            return [replace(example, path=(Several.ITEMS, *example.path), places=self._places)]
+        return [
+            DumpChange(change.kind, (step, *change.path), change.old, change.new, change.places)
+            for step, change in self._first
+        ]
+
+
+def _merged(changes_of_items: Iterable[tuple[PathStep, DumpChange]]) -> list[DumpChange]:
+    groups: defaultdict[object, _LikeSiblings] = defaultdict(_LikeSiblings)
+    for step, change in changes_of_items:
+        groups[change.kind, change.path].add(step, change)
+    return [change for group in groups.values() for change in group.changes()]
