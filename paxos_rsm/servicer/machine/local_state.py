@@ -12,6 +12,7 @@ from uuid import UUID, uuid4
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.slices import Slices
 from paxos_rsm.servicer.machine.context import uuids_of
+from paxos_rsm.servicer.machine.loss_check import LossCheck
 from paxos_rsm.servicer.machine.observer import CallObserver
 from paxos_rsm.servicer.machine.streams import StreamLimits
 from paxos_rsm.util.running import HasTime
@@ -127,5 +128,6 @@ class LocalState:
     exceptions: ExceptionCounts = field(default_factory=ExceptionCounts)
     deadline_ids: DeadlineIds = field(default_factory=DeadlineIds)
     load_watch: LoadWatch = field(default_factory=LoadWatch)
+    loss_check: LossCheck = field(default_factory=LossCheck)
     dumper: Dumper = field(default_factory=Dumper)
     observer: CallObserver = field(default_factory=CallObserver)

@@ -1,4 +1,4 @@
-"""Checks that the cluster is backed up. Each age is measured with the clock of the server that reports it."""
+"""Checks that the cluster has recent backups that load. Each server measures ages with its own clock."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,6 +11,12 @@ BACKUP_DAYS = 2
 BACKUP_LATE_MS = HOUR_MS
 """Milliseconds by which a regular backup may be late."""
 
+REPAIR_LOAD = (
+    "The log of the backup job has the cause. If that code is not the members', install theirs. Otherwise restart no "
+    "member: correct the data with a command, or fix `load`. The next backup that loads with `--machine` ends this "
+    "problem (docs/operate/backup.md#test-that-backups-load)"
+)
+
 
 def overdue_backup(answering: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[pb.Problem]:
     """Yields a problem if the newest backup is old, or a regular one is late."""
@@ -21,6 +27,12 @@ def overdue_backup(answering: Sequence[pb.ServerOverview], now_ms: int) -> Itera
         yield alert("PaxosBackupOld", f"no backup was taken for {age_ms // DAY_MS} days")
     elif BACKUP_LATE_MS < delay_ms < BACKUP_DAYS * DAY_MS:  # after that, the job counts as retired
         yield alert("PaxosBackupOld", f"the regular backup is {delay_ms // HOUR_MS} h late")
+
+
+def unloadable_backup(answering: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    if any(server.backup_is_unloadable for server in answering):
+        text = "`load` fails on the last tested backup, with the code on the backup machine"
+        yield alert("PaxosSnapshotsFail", text, remedy=REPAIR_LOAD)
 
 
 def _newest_backup_age_ms(answering: Sequence[pb.ServerOverview], now_ms: int) -> int:

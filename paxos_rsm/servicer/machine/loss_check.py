@@ -1,0 +1,57 @@
+"""Warns if changed code does not dump all that it has loaded, as after a rename that a hand-written ``load`` misses.
+
+Correct code can do that too, for example by dropping expired entries. So the check never stops a member. Its warning
+names no path, because the keys of a state may be secrets.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from paxos_rsm.servicer.state.declared.document import is_declared_dump
+from paxos_rsm.util.states.dumps import DumpChangeKind, compare_dumps
+
+log = logging.getLogger("paxos_rsm.services.servicer.machine")  # operators filter by this name
+
+DUMP_BYTES_MAX = 4 << 20
+"""A larger dump is not checked, because the comparison delays the start and needs many times its size in memory."""
+COMMAND = "`paxos-rsm state BACKUP --diff --machine MODULE:CLASS`"
+LOSS = (
+    "this code does not dump all that it has loaded (missing places: %d). With a backup from before this start, "
+    f"{COMMAND} lists them. Unless they are meant to go, upgrade no further member "
+    "(docs/operate/inspecting.md#try-new-code)"
+)
+
+
+class LossCheck:
+    """Compares a loaded dump with the next one, but only while a member starts with changed code."""
+
+    def __init__(self) -> None:
+        self._is_enabled = False
+        self.has_warned = False
+        """It stays set until the process ends, for ``doctor``."""
+
+    @contextmanager
+    def enabled(self) -> Iterator[None]:
+        self._is_enabled = True
+        try:
+            yield
+        finally:
+            self._is_enabled = False
+
+    def after_load(self, loaded: bytes, dump: Callable[[], bytes], *, may_rename: bool) -> None:
+        """``may_rename``: no earlier code will read this code's dumps. Otherwise a renamed key is lost to that code."""
+        if not self._is_enabled or is_declared_dump(loaded):
+            return
+        if len(loaded) > DUMP_BYTES_MAX:
+            log.info("the state is too large to check `load` at the start. Use %s", COMMAND)
+            return
+        try:
+            changes = compare_dumps(loaded, dump())
+        except Exception:  # the next snapshot reports a `dump` that raises
+            return
+        losses = [DumpChangeKind.LOST] if may_rename else [DumpChangeKind.LOST, DumpChangeKind.RENAMED]
+        places = sum(change.places for change in changes if change.kind in losses)
+        if places:
+            self.has_warned = True
+            log.warning(LOSS, places)
