@@ -13,6 +13,7 @@ RUN_FLAG = "--paxos-rsm-run"
 """First argument of a frozen application that is to run a module."""
 MODULES = (
     "paxos_rsm.cli.__main__",
+    "paxos_rsm.cli.admin.load_test",
     "paxos_rsm.dev.worker",
     "paxos_rsm.cli.lab.forked_server",
     "paxos_rsm.cli.lab.load",

@@ -35,6 +35,7 @@ TINY_RUNS = {
         "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
     ),
     "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
+    "state_command": TinyRun("--megabytes 0.05", r"\d+ elections, slowest call \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
     "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),
     "upgrade_pause": TinyRun("--megabytes 0.1 --rounds 1", r"0.1 MB: longest wait \d.*, 0 errors"),

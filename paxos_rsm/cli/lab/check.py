@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from rich.console import Console
 from rich.text import Text
 
-from paxos_rsm.cli.failures import EXIT_BAD_USAGE, EXIT_ERROR, Failure
+from paxos_rsm.cli.failures import EXIT_BAD_USAGE, EXIT_ERROR, EXIT_UNDECIDED, Failure
 from paxos_rsm.cli.files import PUBLIC, InputPath, OutputFile, OutputPath
 from paxos_rsm.cli.lab.perf import perf
 from paxos_rsm.cli.options import option, subcommand
@@ -26,7 +26,6 @@ from paxos_rsm.util.os.special_files import STDIN, is_stream
 if TYPE_CHECKING:
     from paxos_rsm.checker import Model, Operation, Result
 
-EXIT_UNDECIDED = 4
 PREFIX_SHOWN = 10
 
 STYLES = {"linearizable": "bold green", "violation": "bold red", "unknown": "bold yellow"}

@@ -5,7 +5,7 @@ from importlib import import_module
 MODULES = (
     *("peers", "clients", "calls", "etcd", "coordination"),
     *("disk", "storage", "snapshots", "objects", "backups"),
-    *("services", "states", "settings", "wire"),
+    *("services", "states", "inspection", "settings", "wire"),
 )
 
 TARGETS = {

@@ -72,6 +72,7 @@ NOT_FROM_OUTSIDE = {
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "core.replica.driver.founding:restore_initial": "passes on the result of read_slices",
     "core.replica.driver.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
+    "inspection.data_directory:_SliceCollector.restore": "keeps slices without reading them",
     "etcd.default_quota:default_quota_bytes": "reads one number from the reports that the overview decodes",
     "etcd.gateway.gateway_lines:JsonLines.parts": "reads the responses of the same server",
     "etcd.gateway.gateway_lines:_value_of": "reads the same responses",

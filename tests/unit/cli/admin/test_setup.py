@@ -193,6 +193,20 @@ def test_a_package_without_valid_objects_is_refused_before_any_file_is_written()
     assert not Path("paxos").exists()
 
 
+def test_only_the_backup_job_of_a_state_machine_gets_the_package_and_the_class():
+    def job():
+        packages = [each.name for each in Path("paxos/backup").glob("package/*")]
+        return packages, "BACKUP_MACHINE=shop:Shop\n" in Path(
+            "paxos/backup/paxos-rsm-backup.default"
+        ).read_text()
+
+    set_up(f"127.0.0.1 --package {wheel(1, 'a = shop:A')}")
+    assert job() == ([], False)
+    for flags, package in (("--machine shop:Shop", wheel(2, "")), ("", wheel(3, ""))):
+        set_up(f"{flags} --package {package}")
+        assert job() == ([Path(package).name], True)
+
+
 def test_a_state_machine_is_remembered_and_prometheus_gets_no_certificate():
     output = set_up(
         f"db1=127.0.0.1 db2=[::1] --machine shop:Shop --package {wheel(1, '')} --metrics-port 9000"

@@ -1,0 +1,115 @@
+"""The three comparisons of ``paxos-rsm state --diff``. Each returns the command's exit code."""
+
+import asyncio
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from paxos_rsm.cli.admin.snapshot import SlotMissed
+from paxos_rsm.cli.failures import EXIT_UNDECIDED, EXIT_WARNINGS, describe
+from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.cli.output import warn
+from paxos_rsm.cli.state.members import fetch_at_one_slot, followers_first
+from paxos_rsm.cli.state.progress import progress
+from paxos_rsm.cli.state.sources import read_state
+from paxos_rsm.cli.state.users_code import new_machine, running_users_code
+from paxos_rsm.errors import ClientError
+from paxos_rsm.inspection.dumps import dump_in
+from paxos_rsm.inspection.trial import load_saved, upgraded_state
+from paxos_rsm.servicer.state.declared.document import is_declared_dump
+from paxos_rsm.util.states.dump_text import change_lines
+from paxos_rsm.util.states.dumps import DumpChange, DumpChangeKind, compare_dumps
+
+TERMINAL_CHANGES_MAX = 20
+CHECK_WITH_SHOW = "Check the result with --show in place of --diff"
+
+# ---- two states ------------------------------------------------------------------------------------------
+
+
+def compare_sources(settings: GlobalOptions, one: Path, other: Path) -> int:
+    one_dump = dump_in(read_state(settings, one).slices).data
+    other_dump = dump_in(read_state(settings, other).slices).data
+    return _expect_equal(one_dump, other_dump)
+
+
+def compare_members(settings: GlobalOptions) -> int:
+    """Compares one follower with each other member. Differences count for more than a pair that has failed."""
+    if len(settings.endpoints) < 2:
+        raise click.UsageError("--diff needs --machine, two SOURCEs, or at least two members in --endpoints")
+    first, *others = asyncio.run(followers_first(settings))
+    return max(_compare_pair(first, other, settings.command_timeout_s) for other in others)
+
+
+def _compare_pair(one: str, other: str, timeout_s: float) -> int:
+    try:
+        with progress(f"fetching the states of {one} and {other}"):
+            one_state, other_state = asyncio.run(fetch_at_one_slot(one, other, timeout_s))
+    except SlotMissed:
+        warn(
+            f"{one} and {other} were not compared, because they never dumped at one slot. Retry with less load"
+        )
+        return EXIT_UNDECIDED
+    except ClientError as error:
+        warn(f"{one} and {other} were not compared: {describe(error)}")
+        return EXIT_UNDECIDED
+    click.echo(f"{one} -> {other}, at slot {one_state.slot}:")
+    return _expect_equal(dump_in(one_state.slices).data, dump_in(other_state.slices).data)
+
+
+def _expect_equal(one: bytes, other: bytes) -> int:
+    """Any difference counts, because only the user knows whether an order is part of the state."""
+    changes = _list_changes(one, other)
+    return EXIT_WARNINGS if changes else 0
+
+
+# ---- a state and its upgrade -----------------------------------------------------------------------------
+
+
+def compare_with_upgrade(settings: GlobalOptions, source: Path | None, machine_name: str) -> int:
+    """Does what a member does: it loads the state, sees the version rise, takes a snapshot, and starts again."""
+    machine = new_machine(machine_name)  # first, so that a wrong name costs no download
+    saved = read_state(settings, source)
+    with running_users_code("loading and dumping the state"):
+        upgraded = upgraded_state(machine, saved)
+    machine = new_machine(machine_name)
+    with running_users_code("loading the new dump"):
+        load_saved(machine, upgraded)
+    del machine  # the comparison needs the memory
+
+    old_dump = dump_in(saved.slices).data
+    new_dump = dump_in(upgraded.slices).data
+    is_declared = is_declared_dump(new_dump)
+    if is_declared != is_declared_dump(old_dump):
+        warn(
+            f"the state loads, but only one of the dumps is declared, so they are not compared. {CHECK_WITH_SHOW}"
+        )
+        return EXIT_UNDECIDED
+    changes = _list_changes(old_dump, new_dump)
+    if is_declared:  # its shape has annotations, which are not values
+        changes = [change for change in changes if change.path[:1] != ("shape",)]
+    return _verdict_on_upgrade(changes)
+
+
+def _verdict_on_upgrade(changes: Sequence[DumpChange]) -> int:
+    kinds = {change.kind for change in changes}
+    if DumpChangeKind.NOT_JSON in kinds:
+        warn(f"the state loads, but only JSON shows whether values are lost. {CHECK_WITH_SHOW}")
+        return EXIT_UNDECIDED
+    if DumpChangeKind.LOST in kinds or DumpChangeKind.CHANGED in kinds:
+        return EXIT_WARNINGS
+    return 0
+
+
+# ---- the output ------------------------------------------------------------------------------------------
+
+
+def _list_changes(old: bytes, new: bytes) -> list[DumpChange]:
+    """Prints the changes, and returns them."""
+    with progress("comparing the dumps"):
+        changes = compare_dumps(old, new)
+        most = TERMINAL_CHANGES_MAX if sys.stdout.isatty() else len(changes)
+        lines = change_lines(changes, most)
+    click.echo("\n".join(lines) or "no differences")
+    return changes
