@@ -9,6 +9,7 @@ from paxos_rsm.lab.engine.another_day import OFFSET_S
 from paxos_rsm.servicer import is_service
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.contract.dump_record import dumps_remark
 from paxos_rsm.testing.simulating.contract.shrinking import fewest
 from paxos_rsm.testing.simulating.finding import Finding
 from paxos_rsm.testing.simulating.hash_seeds.answers import Answer, describe_difference, first_difference
@@ -17,7 +18,9 @@ from paxos_rsm.testing.simulating.hash_seeds.job import (
     ExecutedCommands,
     RepeatedSeed,
     Replay,
+    ReplayReply,
     command_from_json,
+    dump_of_reply,
 )
 from paxos_rsm.testing.simulating.hash_seeds.processes import OtherProcess, find_cause, run_processes, workers
 from paxos_rsm.testing.simulating.plan import SimulationPlan
@@ -71,7 +74,9 @@ class ProcessChecks:
         difference = describe_difference(commands[index], ours.answers[index], theirs[index])
         cause = self.find_cause(commands, process.hash_seed)
         if cause is None:
-            breach = Breach("depends on the process", f"{difference} in another process", commands[index].at)
+            replies = run_processes(self._dump_job(ours.commands, index), [process, process])
+            detail = f"{difference} in another process{_remark_on_dumps(replies)}"
+            breach = Breach("depends on the process", detail, commands[index].at)
             cause = ProcessCause(breach, commands)
         if ours.is_simulated:
             trace = cluster_trace(self._plan, ours.seed)
@@ -92,16 +97,19 @@ class ProcessChecks:
 
             shrunk = fewest(commands, lambda tried: first_difference(*answers_of_pair(tried)) is not None)
             one, other = answers_of_pair(shrunk)
-        index = first_difference(one, other)
-        if index is None:
-            return (
-                None  # the cause varies from process to process, such as an order that depends on addresses
-            )
+            index = first_difference(one, other)
+            if index is None:
+                # The cause varies from process to process, such as an order that depends on addresses.
+                return None
+            remark = _remark_on_dumps(run(self._dump_job(shrunk, index)))
         difference = describe_difference(shrunk[index], one[index], other[index])
-        return ProcessCause(_blame_setting(pair, difference, shrunk[index]), shrunk)
+        return ProcessCause(_blame_setting(pair, difference, remark, shrunk[index]), shrunk)
 
     def _job_for(self, commands: Sequence[LoggedCommand]) -> Replay:
         return replace(self._base_job, executed=[ExecutedCommands(seed=0, commands=commands, answers=())])
+
+    def _dump_job(self, commands: Sequence[LoggedCommand], index: int) -> Replay:
+        return replace(self._job_for(commands), dump_after=index + 1)
 
     # ---- the workload ----------------------------------------------------------------------------------------
 
@@ -127,14 +135,21 @@ class ProcessChecks:
         raise Finding(in_cluster.seed, Breach("the workload is not deterministic", detail, advice=advice))
 
 
+def _remark_on_dumps(replies: Sequence[ReplayReply]) -> str:
+    one, other = replies
+    return dumps_remark(dump_of_reply(one), dump_of_reply(other))
+
+
 def _blame_setting(
-    pair: tuple[OtherProcess, OtherProcess], difference: str, command: LoggedCommand
+    pair: tuple[OtherProcess, OtherProcess], difference: str, remark: str, command: LoggedCommand
 ) -> Breach:
     """Returns the breach for two processes that differ in either the hash seed or the date."""
     one, other = pair
     if one.hash_seed == other.hash_seed:
-        return Breach("depends on the clock", f"{difference}, on this day and on another day", command.at)
-    detail = f"{difference}, with PYTHONHASHSEED={one.hash_seed} and PYTHONHASHSEED={other.hash_seed}"
+        return Breach(
+            "depends on the clock", f"{difference}, on this day and on another day{remark}", command.at
+        )
+    detail = f"{difference}, with PYTHONHASHSEED={one.hash_seed} and PYTHONHASHSEED={other.hash_seed}{remark}"
     return Breach("depends on PYTHONHASHSEED", detail, command.at)
 
 

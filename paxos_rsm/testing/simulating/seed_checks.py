@@ -121,6 +121,7 @@ class SeedChecks:
         """Returns the finding for a breach of the contract, with the fewest commands and the most precise cause."""
         trace = cluster_trace(self._plan, seed) if subject.is_in_cluster else []
         shrunk, breach = self._contract.fewest(case, seed, breach)
+        breach = self._contract.with_paths(shrunk, seed, breach)
         finding = Finding(seed, breach, shrunk.commands, trace)
         if breach.check in VAGUE_CHECKS and breach.has_general_advice:
             finding = self._with_precise_cause(finding, seed, case)

@@ -11,6 +11,8 @@ from paxos_rsm.testing.value_text import short_pair
 from paxos_rsm.util.determinism import CommandWatcher
 from paxos_rsm.util.running import run_as
 from paxos_rsm.util.states.compare import first_differences
+from paxos_rsm.util.states.dump_text import change_lines
+from paxos_rsm.util.states.dumps import compare_dumps
 from paxos_rsm.util.states.outline import TooLarge, state_of
 
 __tracebackhide__ = True  # pytest: show the line of the test, because the error is in the service
@@ -38,8 +40,7 @@ VALUES_MAX = 200_000
 """Maximum number of values in a state whose differing attributes an error names."""
 QUERY_REPEATS = 12
 """A query may be random. So instances count as different only if each repeats its answer this many times."""
-SHOWN_BYTES = 40
-"""Bytes to show on each side of the first difference between two dumps."""
+DUMP_CHANGES_MAX = 4
 
 
 class InstanceComparison:
@@ -160,15 +161,4 @@ def _response_lines(one: object, other: object, request: bytes) -> list[str]:
 
 
 def _dump_lines(one: bytes, other: bytes) -> list[str]:
-    """Shows both dumps around their first difference."""
-    offset = _common_prefix_length(one, other)
-    start = max(0, offset - SHOWN_BYTES)
-    end = offset + SHOWN_BYTES
-    return [f"dump: {dump[start:end]!r}" for dump in (one, other)]
-
-
-def _common_prefix_length(one: bytes, other: bytes) -> int:
-    for offset, (byte, other_byte) in enumerate(zip(one, other, strict=False)):
-        if byte != other_byte:
-            return offset
-    return min(len(one), len(other))
+    return [f"dump: {line}" for line in change_lines(compare_dumps(one, other), DUMP_CHANGES_MAX)]

@@ -148,6 +148,17 @@ class Contract:
         shrunk, _ = self.fewest(extended, seed, again)
         return shrunk
 
+    def with_paths(self, case: Case, seed: int, breach: Breach) -> Breach:
+        """Repeats a failed case while recording its dumps, so that the breach says where two states differ.
+
+        Returns ``breach`` itself if the case then fails in another way, as it may with the additional snapshots.
+        """
+        with self._factory.dumps.recording():
+            again = self._breach_of(case, seed)
+        if again is None or again.check != breach.check or again.during is not breach.during:
+            return breach
+        return again
+
     def _breach_of(self, case: Case, seed: int) -> Breach | None:
         try:
             self.check(case, seed)

@@ -84,6 +84,7 @@ class FirstMachineCheck:
         actual = restored.digest(at)
         if actual != digest:
             detail = f"the digest is {digest.hex()}, but {actual.hex()} in a new machine that restored the snapshot"
+            detail += self._factory.dumps.remark(digest, actual)
             raise Breach("a restored machine is another", detail, at)
 
     def _check_state_was_packed(self, at: Position) -> None:
@@ -102,4 +103,5 @@ class FirstMachineCheck:
                 f"a snapshot was taken at digest {snapshot.digest.hex()} and read after further commands: it restored "
                 f"to {actual.hex()}; one that was read at once was right"
             )
+            detail += self._factory.dumps.remark(snapshot.digest, actual)
             raise Breach("snapshot is no view", detail, snapshot.at)

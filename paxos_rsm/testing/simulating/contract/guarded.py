@@ -10,6 +10,7 @@ from paxos_rsm.machines.interfaces import Interfaces, interfaces_of
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.contract.dump_record import DumpRecord, dump_to_compare, dumps_remark
 from paxos_rsm.testing.value_text import short
 from paxos_rsm.util.running import OtherCode, run_as
 
@@ -23,8 +24,9 @@ class Guarded:
     The argument ``at`` is the position that such a breach reports.
     """
 
-    def __init__(self, machine: StateMachine) -> None:
+    def __init__(self, machine: StateMachine, dumps: DumpRecord | None = None) -> None:
         self.machine = machine
+        self._dumps = DumpRecord() if dumps is None else dumps
         self._running_code = None if isinstance(machine, EffectStateMachine) else OtherCode.RAW
         """What ``paxos_rsm.logged`` sees during a command. It is the same as in a server."""
 
@@ -84,7 +86,9 @@ class Guarded:
         _expect_bytes("digest", digest, at)
         if digest != again:
             detail = f"two calls with nothing in between gave {digest.hex()} and {again.hex()}"
+            detail += dumps_remark(dump_to_compare(self.machine), dump_to_compare(self.machine))
             raise Breach("digest is not stable", detail, at)
+        self._dumps.note(self.machine, digest)
         return digest
 
     def expect_unchanged_by(self, request: bytes, digest: bytes, at: Position) -> None:
@@ -92,6 +96,7 @@ class Guarded:
         after = self.digest(at)
         if after != digest:
             change = f"the digest was {digest.hex()} before it and {after.hex()} after it"
+            change += self._dumps.remark(digest, after)
             raise Breach("query changed the state", f"the query {short(request)}: {change}", at)
 
     def snapshot(self, at: Position | None) -> list[bytes]:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from paxos_rsm.machines.base import Position, StateMachine
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.simulating.contract.dump_record import DumpRecord
 from paxos_rsm.testing.simulating.contract.guarded import Guarded, with_notice
 from paxos_rsm.testing.simulating.contract.shared_state import changed_values, shared_values
 
@@ -21,10 +22,12 @@ class CheckedFactory:
         """Whether the machines are replicated objects, whose log holds the effects of commands."""
         self._initial_shared_values = shared_values(first.machine)
         self.empty_digest = first.digest()
+        self.dumps = DumpRecord()
+        """All machines from :meth:`create` share it."""
 
     def create(self) -> Guarded:
         """Returns a new machine. Raises Breach if it does not start empty."""
-        machine = Guarded(with_notice(self._make()))
+        machine = Guarded(with_notice(self._make()), self.dumps)
         if self.has_effects or machine.digest() == self.empty_digest:
             return machine
         detail = "the digest of a new machine is not that of the first new machine"

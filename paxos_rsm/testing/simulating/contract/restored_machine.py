@@ -31,9 +31,9 @@ class RestoredMachineCheck:
             if result != expected_result:
                 raise self._mismatch(command, "answered", short_pair(expected_result, result, command.data))
             if digest != expected_digest:
-                raise self._mismatch(
-                    command, "followed by the digest", short_pair(expected_digest, digest, b"")
-                )
+                texts = short_pair(expected_digest, digest, b"")
+                remark = self._trial.factory.dumps.remark(expected_digest, digest)
+                raise self._mismatch(command, "followed by the digest", texts, remark)
             if index in self._trial.probe_points:
                 self._swap_roles(command.at, digest)
 
@@ -45,18 +45,19 @@ class RestoredMachineCheck:
                 f"a snapshot with digest {digest.hex()} restored correctly in a new machine, but to "
                 f"{actual.hex()} in one that had an older state"
             )
+            detail += self._trial.factory.dumps.remark(digest, actual)
             raise Breach("restore does not replace", detail, at)
         self.active, self.spare = self.spare, self.active
         self._restored_at = at
 
-    def _mismatch(self, command: LoggedCommand, verb: str, texts: list[str]) -> Breach:
+    def _mismatch(self, command: LoggedCommand, verb: str, texts: list[str], remark: str = "") -> Breach:
         """Returns the breach for a different result or digest. ``texts`` show the expected and the actual value."""
         if self._restored_at is None:
-            detail = f"{short(command.data)}: a third machine differs from the first two"
+            detail = f"{short(command.data)}: a third machine differs from the first two{remark}"
             return self._trial.factory.blame(detail, command.at)
         expected, actual = texts
         detail = (
             f"{short(command.data)} was {verb} {expected}, but {actual} in a machine that had "
-            f"restored a snapshot after slot {self._restored_at.slot}, index {self._restored_at.index}"
+            f"restored a snapshot after slot {self._restored_at.slot}, index {self._restored_at.index}{remark}"
         )
         return Breach("a restored machine is another", detail, command.at)

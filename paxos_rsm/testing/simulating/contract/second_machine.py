@@ -62,18 +62,22 @@ class SecondMachineCheck:
         expected = self._baseline.digests[index]
         digest = second.digest(command.at)
         if digest != expected:
-            raise self._mismatch(second, command, f"followed by the digest {expected.hex()}", digest.hex())
+            in_first = f"followed by the digest {expected.hex()}"
+            remark = self._factory.dumps.remark(expected, digest)
+            raise self._mismatch(second, command, in_first, digest.hex(), remark)
 
     def _check_first_is_unchanged(self) -> None:
         if self._commands and self._baseline.machine.digest() != self._baseline.digests[-1]:
             detail = "commands for one machine changed another one"
             raise self._factory.blame(detail, self._commands[-1].at, "machines share state")
 
-    def _mismatch(self, second: Guarded, command: LoggedCommand, in_first: str, in_second: str) -> Breach:
+    def _mismatch(
+        self, second: Guarded, command: LoggedCommand, in_first: str, in_second: str, remark: str = ""
+    ) -> Breach:
         """Returns the breach for a different result or digest, with its most likely cause."""
         detail = (
             f"{short(command.data)} was {in_first} in one machine, and {in_second} in a second one "
-            "that got the same commands"
+            f"that got the same commands{remark}"
         )
         if second.interfaces.batch is not None and self._agrees_without_batches():
             return self._factory.blame(detail, command.at, "apply_batch is not apply")

@@ -7,6 +7,7 @@ from typing import TypeAlias
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
+from paxos_rsm.testing.simulating.contract.dump_record import dump_to_compare
 from paxos_rsm.testing.simulating.contract.expiry import expire_all
 from paxos_rsm.testing.simulating.contract.guarded import with_notice
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn
@@ -26,13 +27,25 @@ def make_answer(result: bytes, digest: bytes, command: bytes = b"") -> Answer:
 
 
 def answers_of(make: Callable[[], StateMachine], commands: Sequence[LoggedCommand]) -> list[Answer]:
-    """Applies the commands to a new machine, and returns the answers. An exception becomes the last answer.
+    """Applies the commands to a new machine, and returns the answers. An exception becomes the last answer."""
+    return _apply_all(with_notice(make()), commands)
 
-    All timers expire before the last digest is taken, so that digest covers the timeouts too.
-    """
+
+def dump_after(
+    make: Callable[[], StateMachine], commands: Sequence[LoggedCommand], count: int
+) -> bytes | None:
+    """Returns the dump behind the digest that :func:`answers_of` gives after the first ``count`` of the commands."""
     machine = with_notice(make())
+    _apply_all(machine, commands, count)
+    return dump_to_compare(machine)
+
+
+def _apply_all(
+    machine: StateMachine, commands: Sequence[LoggedCommand], count: int | None = None
+) -> list[Answer]:
+    """All timers expire before the digest of the last command is taken, so that digest covers the timeouts too."""
     answers: list[Answer] = []
-    for command in commands:
+    for command in commands[:count]:
         try:
             result = machine.apply(command.data, command.at)
             if command is commands[-1] and interfaces_of(machine).timed is not None:

@@ -4,7 +4,7 @@ import base64
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias, TypedDict
+from typing import Any, NotRequired, TypeAlias, TypedDict
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Position
@@ -45,6 +45,8 @@ class Replay:
     whole_seeds: Sequence[int] = ()
     """The seeds to repeat from the start, including the workload's draws."""
     examples: Sequence[str] = ()
+    dump_after: int = 0
+    """Asks for the dump after this many commands of the first list in ``executed``. 0 asks for none."""
 
     def text(self) -> str:
         """Returns the job as JSON. Raises ConfigError if JSON cannot represent the changes."""
@@ -55,6 +57,7 @@ class Replay:
             "changes": dict(self.changes),
             "whole": list(self.whole_seeds),
             "examples": list(self.examples),
+            "dump_after": self.dump_after,
             "executed": [commands_to_json(each.commands) for each in self.executed],
         }
         try:
@@ -81,6 +84,12 @@ class ReplayReply(TypedDict):
     """The answers to each list in ``Replay.executed``."""
     whole: list[RepeatedSeed]
     """The outcome of each seed in ``Replay.whole_seeds``."""
+    dump: NotRequired[str]
+    """The dump that ``Replay.dump_after`` asks for, in Base64, if the machine has one."""
+
+
+def dump_of_reply(reply: ReplayReply) -> bytes | None:
+    return base64.b64decode(reply["dump"]) if "dump" in reply else None
 
 
 def commands_to_json(commands: Sequence[LoggedCommand]) -> list[CommandRow]:

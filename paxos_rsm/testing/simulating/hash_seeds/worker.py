@@ -4,6 +4,7 @@ This module does not import the simulator until a job needs it. Most processes o
 a quarter of the time without it.
 """
 
+import base64
 import io
 import json
 import os
@@ -15,7 +16,7 @@ from typing import Any
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of
+from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of, dump_after
 from paxos_rsm.testing.simulating.hash_seeds.job import (
     RepeatedSeed,
     ReplayReply,
@@ -58,6 +59,11 @@ def _run_job(job: Mapping[str, Any]) -> ReplayReply:
     for rows in job["executed"]:
         commands = [command_from_json(row) for row in rows]
         reply["answers"].append(answers_of(make, commands))
+    if job["dump_after"]:
+        commands = [command_from_json(row) for row in job["executed"][0]]
+        dump = dump_after(make, commands, job["dump_after"])
+        if dump is not None:
+            reply["dump"] = base64.b64encode(dump).decode("ascii")
     for seed in job["whole"]:
         reply["whole"].append(_repeat_seed(make, workload, seed, job))
     return reply
