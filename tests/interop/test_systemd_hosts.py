@@ -228,7 +228,7 @@ def test_a_service_is_deployed_and_its_unit_waits_for_the_disk(admin, tmp_path):
         host.wait_until_booted()
 
     build(ROOT, admin.home / "dist")
-    declared, make_wheel, *steps, call, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    declared, make_wheel, *steps, call, _, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
     deposit = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
     printing = {deposit: f"{deposit}        print(request.name)\n"}
     build_bank("1.0", printing)

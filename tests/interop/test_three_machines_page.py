@@ -371,7 +371,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
 
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    declared, make_wheel, *steps, call, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    declared, make_wheel, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
     build_bank("1.0", NAMES_THE_CALLER)
     reader.fourth.write(f"{HOME}/deposit.py", DEPOSIT)
     for host in SERVERS:
@@ -398,9 +398,12 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     assert deposit("db1", 2382, "certs/root") == "UNAVAILABLE"
 
     build_bank("1.1", {**NAMES_THE_CALLER, "    def Transfer(": "    code_version = 2\n\n    def Transfer("})
+    assert "no differences" in reader.type(try_out)
     reader.type(roll_out)
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
-    reader.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup")
+    assert "so did `load`" in reader.type(
+        "paxos-rsm backup --to /var/lib/paxos-rsm-backup --machine bank:Bank"
+    )
     assert deposit("db1", 2382, "callers/ann") == "ann 5"  # the method counted root's cent before it aborted
     reader.type(blocks(RUNBOOK, RESTORE)[0].text)
     reader.wait_until_well()

@@ -70,7 +70,7 @@ def test_a_gated_fix_and_a_removed_field(tmp_path):
 
 @pytest.mark.timeout(600)
 def test_an_upgrade_with_a_pause_and_the_way_back(tmp_path):
-    *changes, calls, warning = all_blocks((ROOT / PAUSE_PAGE).read_text("utf-8"))
+    *changes, trial, calls, warning = all_blocks((ROOT / PAUSE_PAGE).read_text("utf-8"))
     with PortHolder() as holder, closing(BankOperator(tmp_path, holder.take_row(6)[0])) as bank:
         bank.environment["PAXOS_RSM_PAUSE_TIMEOUT_MS"] = "600000"
         bank.edit()
@@ -88,6 +88,7 @@ def test_an_upgrade_with_a_pause_and_the_way_back(tmp_path):
         assert '"cents": "6"' in bank.type("paxos-rsm call Bank Deposit cents=1")
 
         (tmp_path / "bank.py").write_text(later)
+        bank.console(trial.text)
         bank.upgrade("n1", "n2")
         bank.wait_for_text(warning.text.strip())
         assert warning.text.strip() in " ".join(bank.run("paxos-rsm doctor")[1].split())

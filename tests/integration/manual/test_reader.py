@@ -149,6 +149,14 @@ def test_a_state_machine_with_a_running_digest():
     simulate(names["Tally"], lambda rnd: rnd.randbytes(1), seeds=1, events=200, hash_seeds=())
 
 
+def test_the_guide_to_the_state_tries_a_repair_on_the_shop(reader):
+    proto, service, _ = (each for each in blocks("docs/build/state.md", end="## How it works") if each.file)
+    for block in (proto, service):
+        (reader.folder / block.file).write_text(block.text)
+    reader.read("docs/operate/inspecting.md")
+    assert '"reserved":4' in reader.type("paxos-rsm state")
+
+
 def test_the_slot_log(reader):
     reader.read("docs/operate/log.md")
     for text in ("put greeting (5 bytes)", "del stock/ --prefix", '"key_text": "greeting"'):
