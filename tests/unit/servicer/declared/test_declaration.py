@@ -96,6 +96,17 @@ def test_loading_replaces_the_state_drops_caches_and_keeps_unsaved_attributes():
     assert not hasattr(lagging, "late")
 
 
+def test_a_default_that_a_fix_has_added_is_copied_and_saved():
+    without_value = dump(create(service({"orders": dict})))
+    fixed = service({"orders": dict}, orders={})
+
+    restored = load(fixed, without_value)
+    restored.orders["bolt"] = 1
+
+    assert fixed.orders == {}
+    assert load(fixed, dump(restored)).orders == {"bolt": 1}
+
+
 class SharedDefault:
     items: list[int] = []
 
