@@ -228,6 +228,16 @@ def test_a_dataclass_can_become_a_named_tuple_or_a_model():
     assert converted.model_fields_set == {"price", "reserved"}
 
 
+def test_a_new_field_hides_no_extra_field():
+    old = pydantic.create_model("Product", __config__={"extra": "allow"})
+    new = pydantic.create_model("Product", __config__={"extra": "allow"}, note=(str, ""))
+    data = dump_of(old, old(note="fragile"))
+
+    with pytest.raises(MachineFailed, match=r"self\.value\.note .*extra"):
+        migrated(data, new)
+    assert migrated(data, new, lambda each: each.update(note=each["$extra"].pop("note"))).note == "fragile"
+
+
 def test_a_dataclass_of_pydantic_has_its_own_kind_of_default():
     @pydantic.dataclasses.dataclass
     class Product:
