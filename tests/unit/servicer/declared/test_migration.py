@@ -207,6 +207,14 @@ def test_a_flag_never_changes_its_meaning():
         migrated(data, enum.Flag("Right", "READ ADMIN WRITE"))
 
 
+def test_a_flag_survives_a_change_of_a_combination_that_it_lacks():
+    old = enum.Flag("Right", {"READ": 1, "WRITE": 2, "ALL": 3})
+    new = enum.Flag("Right", {"READ": 1, "WRITE": 2, "ADMIN": 4, "ALL": 7})
+    assert migrated(dump_of(old, old.READ), new) is new.READ
+    with pytest.raises(MachineFailed, match="lacks or changes"):
+        migrated(dump_of(old, old.ALL), new)
+
+
 def test_a_lost_factory_must_be_replaced():
     data = dump_of(dict[str, Product], defaultdict(Product))
     with pytest.raises(MachineFailed, match="factory"):
