@@ -11,7 +11,7 @@ Immutable values have no identity, and are written wherever they appear.
 
 import enum
 from collections import defaultdict, deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from paxos_rsm.servicer.state.declared.built_in import (
@@ -66,6 +66,10 @@ class StateWriter:
             return document
         del first, document  # they are as large as the state
         return _WritingPass(self, shared, messages).write_state(attributes)
+
+    def members_of(self, values: Iterable[Any]) -> Iterable[Any]:
+        """Returns the members of a set in the order in which to visit them. Their nodes are sorted afterwards."""
+        return values
 
     def replacement(self, value: object) -> object:
         """Returns what to write instead of a value of an unknown class. It must stay alive. Raises Unsavable."""
@@ -227,7 +231,7 @@ class _WritingPass:
         if classes == {str} or classes == {int}:
             return self._items(sorted(values), depth)
         nodes = []
-        for each in values:
+        for each in self._writer.members_of(values):
             nodes.append(self._write_in(_Place.SET_MEMBER, each, depth))  # noqa: PERF401 (it saves a frame)
         return sorted(nodes, key=json_text)
 

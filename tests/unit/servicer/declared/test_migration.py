@@ -6,6 +6,7 @@ import json
 from collections import defaultdict
 from dataclasses import field, make_dataclass
 from decimal import Decimal
+from string import ascii_lowercase
 from typing import Any, NamedTuple, TypedDict
 
 import pydantic
@@ -148,6 +149,17 @@ def test_a_migration_may_call_the_new_classes():
 def test_an_immutable_instance_finds_its_equal():
     data = dump_of(tuple[Key, dict[Key, int]], (Key("a"), {Key("a"): 5}))
     assert migrated(data, int, lambda pair: pair[1][pair[0]]) == 5
+
+
+@pytest.mark.parametrize("wrap", [lambda each: each, lambda each: ("a", frozenset([each]))])
+def test_the_members_of_a_set_draw_their_defaults_in_a_fixed_order(wrap):
+    numbers = itertools.cycle(range(26))  # like logged.uuid4, it is the same in both runs
+    old = product(("name", str), frozen=True)
+    new = product(("name", str), ("id", int, field(default_factory=numbers.__next__)), frozen=True)
+    data = dump_of(set[Any] | old, {wrap(old(name)) for name in ascii_lowercase})
+
+    expected = {wrap(new(name, number)) for number, name in enumerate(ascii_lowercase)}
+    assert migrated(data, set[Any] | new) == expected
 
 
 def lower_keys(keys):
