@@ -4,6 +4,7 @@
 name what is imported only for a type checker. Here each is evaluated when it is needed.
 """
 
+import builtins
 import dataclasses
 import inspect
 import sys
@@ -38,10 +39,9 @@ class FieldAnnotation:
         owner = self.owner
         parameters = {each.__name__: each for each in getattr(owner, "__type_params__", ())}
         module_names = vars(sys.modules[module]) if module in sys.modules else {}
-        # As in `typing`, the module comes before the class, or `date: date = None` would find the default.
-        names = ChainMap(
-            parameters, module_names, dict(getattr(owner, "__dict__", {})), {owner.__name__: owner}
-        )
+        class_names = dict(getattr(owner, "__dict__", {}))
+        # The class comes late, or `date: date = None` would find the default, and `set[str]` a method named `set`.
+        names = ChainMap(parameters, module_names, vars(builtins), class_names, {owner.__name__: owner})
         try:
             return eval(text, {}, names)
         except Exception as error:

@@ -72,6 +72,11 @@ def test_the_classes_of_libraries_can_be_state(value):
     assert load(empty, dump(create(cls), is_strict=True)).value == value
 
 
+def test_a_method_hides_no_built_in_class_from_an_annotation():
+    cls = service({"tags": "set[str]"}, set=lambda self: None)
+    assert declared(cls).classes.shape["self"] == {"tags": "set[str]"}
+
+
 def test_each_instance_has_its_own_defaults():
     create(Shop).items.append(1)
     assert create(Shop).items == []
