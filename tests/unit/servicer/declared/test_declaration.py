@@ -122,6 +122,15 @@ class Unannotated:
     items = []
 
 
+@dataclass(slots=True)
+class SharedInSlot:
+    link: Link = Link()  # noqa: RUF009
+
+
+class SharedInModel(pydantic.BaseModel, arbitrary_types_allowed=True):
+    link: Link = Link()
+
+
 class SharedInTuple(NamedTuple):
     items: list[int] = []
 
@@ -157,6 +166,8 @@ class Table(dict):
         (service({"n": Callable[[], int]}), "cannot be saved"),
         (service({"n": SharedDefault}), "share SharedDefault.items"),
         (service({"n": Unannotated}), "share Unannotated.items"),
+        (service({"n": SharedInSlot}), "share SharedInSlot.link"),
+        (service({"n": SharedInModel}), "share SharedInModel.link"),
         (service({"n": SharedInTuple}), "share SharedInTuple.items"),
         (service({"n": Commit}), "can contain itself"),
         (service({"n": Revision}), "can contain itself"),
