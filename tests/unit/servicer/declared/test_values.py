@@ -136,6 +136,22 @@ def test_loading_runs_no_constructor():
     assert vars(loaded.value) == {"number": 2}
 
 
+def test_an_enum_may_have_its_own_name():
+    class Plan(enum.Enum):
+        FREE = 0
+
+        @property
+        def name(self):
+            return self._name_.title()
+
+    class Service(Holder):
+        state_classes = (Plan,)
+
+    service = create(Service)
+    service.value = Plan.FREE
+    assert load(Service, dump(service)).value is Plan.FREE
+
+
 def test_a_cached_property_is_not_saved():
     box = Box()
     before = dump(holding(box))
