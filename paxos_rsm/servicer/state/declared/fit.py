@@ -19,6 +19,9 @@ from paxos_rsm.servicer.state.declared.document import TAG
 from paxos_rsm.servicer.state.declared.problems import quoted
 from paxos_rsm.servicer.state.declared.saved_record import SavedRecord
 
+_PYDANTIC_TYPE_MODULES = ("pydantic.types", "pydantic.networks")
+"""Their types stand for other classes, as AwareDatetime and EmailStr do."""
+
 
 def misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) -> str | None:
     """Describes a part of the value that contradicts the hint, such as "a str". It does not look into records."""
@@ -45,7 +48,7 @@ def misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) 
 def _is_accepted(cls: type, declared: type) -> bool:
     if is_protocol(declared):
         return True
-    if declared.__module__ == "pydantic.types":  # types such as AwareDatetime stand for other classes
+    if declared.__module__ in _PYDANTIC_TYPE_MODULES:
         return True
     if cls is int and declared is float:
         return True

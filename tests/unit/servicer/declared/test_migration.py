@@ -114,6 +114,11 @@ def test_a_value_must_fit_its_changed_annotation(old, value, new):
         migrated(dump_of(old, value), new)
 
 
+@pytest.mark.parametrize("annotation", [pydantic.EmailStr, pydantic.StrictStr])
+def test_a_type_of_pydantic_stands_for_another_class(annotation):
+    assert migrated(dump_of(str, "ann@example.com"), annotation) == "ann@example.com"
+
+
 def test_a_value_is_never_converted():
     assert repr(migrated(dump_of(list[int], [1]), list[float])) == "[1]"
 
