@@ -438,3 +438,23 @@ async def test_two_mistakes_with_versions_get_a_warning(caplog):
     assert "raise code_version and oldest_compatible_version" in caplog.text
     async with staged(type("Raw", (Tally,), {"oldest_compatible_version": 2})()):
         assert "only a ServiceMachine pauses" in caplog.text
+
+
+async def test_code_is_no_longer_ahead_once_a_snapshot_has_brought_its_version():
+    """No notice follows the snapshot, because only deadlines run."""
+
+    def count(self, at):
+        self.cents += 1
+
+    ticking = release(version=2, next_deadline_ms=lambda self: self.time_ms, on_deadline=count)
+    async with paused_cluster(pause_timeout_ms=3000) as members:
+        await members.deploy(1, ticking)
+        await members.deploy(2, ticking)
+        assert await call(members[0], ADD, 1) == 7
+        await members.reach(SERVING, BLOCKED, BLOCKED)
+        await members.deploy(0, ticking)
+        await members.reach(SERVING, SERVING, SERVING)
+        await asyncio.sleep(3)
+        await members.kill(2)
+        with pytest.raises(ConfigError, match="killed"):
+            await members.start(2, release(ticking, version=2, on_deadline=lambda self, at: None))
