@@ -186,3 +186,44 @@ def test_new_code_reports_no_digest_under_running_terms(new):
     log.append()
     log.append()
     assert [member.digests()[-1][0] for member in log.members] == [4, 2]
+
+
+class Counting(Till):
+    """Its running digest covers only the changes since the last call, so its dump has those."""
+
+    changes = 0
+
+    def Add(self, request, context):
+        self.changes += 1
+        return super().Add(request, context)
+
+    def running_digest(self):
+        changes, self.changes = self.changes, 0
+        return b"%d" % changes
+
+    def dump(self):
+        return b"%d %d" % (self.cents, self.changes)
+
+    def load(self, state):
+        self.cents, self.changes = map(int, state.split())
+
+
+def test_an_unknown_chain_does_not_restart_during_a_pause(monkeypatch):
+    """One new member has missed a call of ``running_digest``, so its next one covers more changes."""
+    monkeypatch.setattr("paxos_rsm.machines.sessions.CHAIN_SLOTS", 6)
+    new = type("New", (Counting,), {"code_version": 2, "oldest_compatible_version": 2})
+    log = Log(Counting)
+    log.command()
+    log.join(new)
+    log.append()
+    log.append(timeouts_frame([log.terms.pausing_timeout()]))
+    last = log.join(new)
+    log.append()
+    del log.members[0]
+    log.append(timeouts_frame(notice_of(last)))
+    for _ in range(7):
+        log.command()
+    first, second = (dict(member.digests()) for member in log.members)
+    compared = first.keys() & second.keys()
+    assert 14 in compared
+    assert [slot for slot in compared if first[slot] != second[slot]] == []
