@@ -11,7 +11,7 @@ from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
-VERSIONED, *GATE, ACCEPTED = blocks("docs/build/changing-a-raw-machine.md")
+VERSIONED, *GATE, ACCEPTED = blocks("docs/build/upgrading-without-a-pause.md", begin="## Raw state machines")
 
 
 @pytest.mark.timeout(300)

@@ -60,7 +60,9 @@ def test_a_gated_fix_and_a_removed_field(tmp_path):
         bank.wait_for_text("Cluster version: 2")
         bank.console(refused.text)
 
-        retiring, dropped, *deleting, paid = blocks(PAGE, begin="## Remove a field")
+        retiring, dropped, *deleting, paid = blocks(
+            PAGE, begin="## Remove a field", end="## Raw state machines"
+        )
         for version, diffs, calls in ((3, [retiring], dropped), (4, deleting, paid)):
             bank.edit(*diffs)
             bank.upgrade(*everyone)
