@@ -1,4 +1,7 @@
-"""A workload for ``examples/locks.py``: it draws commands and checks the answers. See docs/build/testing.md."""
+"""A workload for ``examples/locks.py``: it draws commands and checks the answers.
+
+See docs/build/testing-programs.md.
+"""
 
 from random import Random
 

@@ -1,6 +1,7 @@
-"""A lock service with a bug that ordinary tests do not find. docs/build/testing.md shows how ``simulate`` finds it.
+"""A lock service with a bug that ordinary tests do not find.
 
-It works correctly on a single server. ``examples/locks.py`` is the same without the bug.
+docs/build/testing-programs.md shows how ``simulate`` finds it.
+The service works correctly on a single server. ``examples/locks.py`` is the same without the bug.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""A front for the bank that checks each caller's token. See docs/build/grpc-callers.md.
+"""A front for the bank that checks each caller's token. See docs/build/grpc-front.md.
 
 With the bank running, in this directory::
 

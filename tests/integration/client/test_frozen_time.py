@@ -1,4 +1,4 @@
-"""The configuration of freezegun that docs/build/testing.md recommends."""
+"""The configuration of freezegun that docs/build/testing-programs.md recommends."""
 
 import sys
 from contextlib import ExitStack

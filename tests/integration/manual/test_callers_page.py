@@ -21,6 +21,7 @@ from tests.support.protos import generate
 pytestmark = pytest.mark.manual
 
 PAGE = "docs/build/grpc-callers.md"
+FRONT = "docs/build/grpc-front.md"
 CALLING = "docs/build/grpc-calling.md"
 
 
@@ -28,7 +29,8 @@ def test_the_service_port_and_the_front(tmp_path):
     copy_example(tmp_path)
     shutil.copy(EXAMPLE / "front.py", tmp_path)
     generate(tmp_path)
-    owned, member, spend, spent, front, with_token, spent_with_token = blocks(PAGE)
+    owned, member, spend, spent = blocks(PAGE)
+    front, with_token, spent_with_token = blocks(FRONT)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         for file, _, text in (owned, spend, with_token):
             (tmp_path / file).write_text(reader.here(text))

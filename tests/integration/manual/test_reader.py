@@ -36,7 +36,7 @@ def reader(tmp_path, monkeypatch):
         "docs/build/state-machines.md",
         "docs/build/state.md",
         "docs/build/deadlines.md",
-        "docs/build/large-states.md",
+        "docs/build/chunked-snapshots.md",
         "docs/build/ready-made-objects.md",
         "docs/build/changing-a-class.md",
     ],
@@ -105,7 +105,7 @@ def test_the_scripts(reader):
 
 
 def test_the_machines_of_the_guides_pass_the_simulator():
-    for page, name in (("deadlines", "Seat"), ("large-states", "Journal")):
+    for page, name in (("deadlines", "Seat"), ("chunked-snapshots", "Journal")):
         exec(blocks(f"docs/build/{page}.md")[0].text, names := {})
         simulate(names[name], lambda rnd: b"%d" % rnd.randrange(3000), seeds=1, events=400, hash_seeds=())
 
@@ -165,7 +165,7 @@ def test_the_slot_log(reader):
 
 def test_the_simulators(reader):
     """The program passes. The test of the locks finds a bug, as the page says, and its repetition writes a trace."""
-    page = blocks("docs/build/testing.md", begin="## Simulate a program")
+    page = blocks("docs/build/testing-programs.md", begin="## Simulate a program")
     program, finding, repeating = (block.text for block in page)
     (reader.folder / "test_locks.py").write_text(finding)
     code, output = reader.run("python -m pytest -q test_locks.py")
@@ -180,7 +180,7 @@ def test_the_simulators(reader):
 
 
 def test_the_fixtures_for_pytest(reader):
-    reader.read("docs/build/testing.md", end="A server also has")
-    page = blocks("docs/build/testing.md", begin="A server also has", end="## Simulate a program")
+    reader.read("docs/build/testing-programs.md", end="A server also has")
+    page = blocks("docs/build/testing-programs.md", begin="A server also has", end="## Simulate a program")
     (reader.folder / "test_page.py").write_text("\n".join(block.text for block in page))
     assert "6 passed" in reader.type("python -m pytest -q test_page.py")

@@ -20,6 +20,7 @@ def test_from_the_proto_to_a_refused_change(tmp_path):
         reader.read(PAGE)
         assert "call shop.Stock/Add" in reader.type("paxos-rsm log")
         reader.stop_cluster()
+        reader.read("docs/build/testing.md")
 
         proto = tmp_path / "stock.proto"
         proto.write_text(proto.read_text().replace("left = 3;", "left = 3; string note = 4;"))
@@ -32,12 +33,13 @@ def test_from_the_proto_to_a_refused_change(tmp_path):
 def test_a_list_and_a_watch(tmp_path):
     page = "docs/build/grpc-streams.md"
     found = all_blocks((ROOT / page).read_text("utf-8"))
+    (from_now_on,) = (each for each in found if each.text.startswith("    @no_side_effects"))
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(page)
 
         reader.stop_cluster()
         with open(tmp_path / "feed.py", "a") as code:
-            code.write(found[-1].text)
+            code.write(from_now_on.text)
         program = (tmp_path / "reader.py").read_text()
         (tmp_path / "reader.py").write_text(program.replace('print("list:"', '# print("list:"'))
         reader.start_cluster("paxos-rsm cluster --machine feed:Feed")

@@ -1,4 +1,4 @@
-"""The example in docs/build/testing.md: its test fails with the printed output, and its fix passes.
+"""The example in docs/build/testing-programs.md: its test fails with the printed output, and its fix passes.
 
 ``tests/integration/manual/test_reader.py`` runs all blocks, and ``tests/campaigns`` plays the program for longer.
 """
@@ -17,7 +17,7 @@ from paxos_rsm.testing import ProgramFailed, SimulationFailed, simulate, simulat
 pytestmark = pytest.mark.manual
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = (ROOT / "docs/build/testing.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/build/testing-programs.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)```", PAGE, re.DOTALL)
 FIXED = ("what to do", "repeat it")
 
