@@ -149,7 +149,7 @@ def test_a_state_machine_with_a_running_digest():
     simulate(names["Tally"], lambda rnd: rnd.randbytes(1), seeds=1, events=200, hash_seeds=())
 
 
-def test_the_guide_to_the_state_tries_a_repair_on_the_shop(reader):
+def test_the_guide_to_the_state_tries_a_repair_on_the_market(reader):
     proto, service, _ = (each for each in blocks("docs/build/state.md", end="## How it works") if each.file)
     for block in (proto, service):
         (reader.folder / block.file).write_text(block.text)
