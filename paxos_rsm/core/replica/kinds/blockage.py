@@ -115,4 +115,4 @@ class Blockage:
         if not replace(members, version=self._needed_version).all_are_new:
             return False
         others = members.configuration.everybody - {node.me}
-        return all(node.hears(peer) and not node.election.is_busy(peer) for peer in others)
+        return all(node.hears(peer) and not node.is_peer_busy(peer) for peer in others)

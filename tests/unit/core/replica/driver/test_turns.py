@@ -56,7 +56,7 @@ class Stage:
             needs_turn=False,
             apply=lambda effects: self.done.append("applied"),
             differences=[],
-            tick=lambda ticks, log_waits: tick(ticks),
+            tick=lambda ticks, log_waits, snapshots_fail: tick(ticks),
             idle_ticks=idle_ticks,
             reads=SimpleNamespace(granted=[]),
             turn=self.turn,
@@ -74,6 +74,8 @@ class Stage:
             rtts_ms=lambda: self.rtts_ms,
             perform=lambda tasks: self.done.append("snapshots"),
             saving=0,
+            failure="",
+            begin_installing=lambda: None,
             tick=lambda: None,
         )
         initial = InitialCluster(7, [101], Member(1, 101, "n1", "http://n1"))
