@@ -47,6 +47,9 @@ def _line_of(change: DumpChange) -> str:
             values = _shortened(_json_text(change.new), SHOWN_MAX)
         case DumpChangeKind.CHANGED | DumpChangeKind.REORDERED:
             values = _old_and_new(_json_text(change.old), _json_text(change.new))
+    if change.changed_types is not None:
+        old_type, new_type = (_shortened(name, SHOWN_MAX) for name in change.changed_types)
+        values += f" (type changed from {old_type} to {new_type})"
     if change.places == 1:
         return f"{subject}: {values}"
     return f"{subject}{_places(change)}, such as {values}"

@@ -4,7 +4,8 @@ Only JSON is taken apart, so no code of the user runs. The rules:
 
 1. Objects are compared by key. A key is *renamed* if a new key of the same object has its value.
 2. Arrays set aside the items that both have, wherever they stand, and pair the rest in order.
-3. If more than SIBLINGS_MAX items of one object or array have the same change, one change stands for all.
+3. If more than SIBLINGS_MAX items of one object or array have the same change, one change stands for all. A change of
+   the type is another change than one of the value, so that it cannot hide among those.
 
 The time is proportional to the size of the dumps, times the depth to which their arrays are nested.
 """
@@ -55,6 +56,29 @@ class DumpChange:
     new: Any = None
     """The values at the first place. RENAMED has the new key, and RESPELLED and NOT_JSON have both whole dumps."""
     places: int = 1
+
+    @property
+    def changed_types(self) -> tuple[str, str] | None:
+        """The names of the old and the new type, if a value was replaced by one of another type."""
+        if self.kind is not DumpChangeKind.CHANGED:
+            return None
+        old_type = _type_name(self.old)
+        new_type = _type_name(self.new)
+        if old_type is None or new_type is None or old_type == new_type:
+            return None
+        return old_type, new_type
+
+
+def _type_name(value: Any) -> str | None:
+    """A declared dump names a class under ``$``. Returns None for a ``$ref``, whose object is elsewhere."""
+    if value is None:
+        return "None"
+    if type(value) is not dict:
+        return type(value).__name__
+    if "$ref" in value:
+        return None
+    class_name = value.get("$")
+    return class_name if isinstance(class_name, str) else "dict"
 
 
 def compare_dumps(old: bytes, new: bytes) -> list[DumpChange]:
@@ -196,5 +220,5 @@ class _LikeSiblings:
 def _merged(changes_of_items: Iterable[tuple[PathStep, DumpChange]]) -> list[DumpChange]:
     groups: defaultdict[object, _LikeSiblings] = defaultdict(_LikeSiblings)
     for step, change in changes_of_items:
-        groups[change.kind, change.path].add(step, change)
+        groups[change.kind, change.path, change.changed_types].add(step, change)
     return [change for group in groups.values() for change in group.changes()]

@@ -21,11 +21,11 @@ def lines(old, new):
     [
         ({"a": [1]}, {"a": [1]}, []),
         (0, 1, ["changed .: 0 -> 1"]),
-        ({"a": 1}, {"a": True}, ["changed .a: 1 -> true"]),
-        ([[0]], [[False]], ["changed .[0][0]: 0 -> false"]),
-        ({"a": None}, {"a": {}}, ["changed .a: null -> {}"]),
+        ({"a": 1}, {"a": True}, ["changed .a: 1 -> true (type changed from int to bool)"]),
+        ([[0]], [[False]], ["changed .[0][0]: 0 -> false (type changed from int to bool)"]),
+        ({"a": None}, {"a": {}}, ["changed .a: null -> {} (type changed from None to dict)"]),
         ({"a": float("nan"), "b": 1}, {"a": float("nan")}, ["lost .b: 1"]),
-        ({"a": float("nan")}, {"a": "NaN"}, ['changed .a: NaN -> "NaN"']),
+        ({"a": float("nan")}, {"a": "NaN"}, ['changed .a: NaN -> "NaN" (type changed from float to str)']),
         ({"a": 1, "b": 2}, {"c": 3, "b": 4}, ["lost .a: 1", "changed .b: 2 -> 4", "added .c: 3"]),
         ({"a": {"x": 1, "y": 2}}, {"b": {"y": 2, "x": 1}}, ["renamed .a to .b"]),
         ({"a": 0, "b": 0}, {"c": 0, "d": 0}, ["renamed .a to .c", "renamed .b to .d"]),
@@ -135,3 +135,32 @@ def test_one_edit_of_a_random_document_is_found_with_its_value(seed):
         for step in change.path:
             found = found[step]
         assert found == value
+
+
+PRICE = {"$": "Decimal", "value": "1.50"}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "types"),
+    [
+        (PRICE, 999.99, "Decimal to float"),
+        ({"$": "Plan", "value": "PRO"}, "FREE", "Plan to str"),
+        (5, PRICE, "int to Decimal"),
+        (PRICE, PRICE | {"value": "2"}, None),
+        (5, {"$": "int", "value": "0x1f"}, None),
+        ([], {"$": "list", "$id": 0, "value": []}, None),
+        ([], {"$ref": 0}, None),
+    ],
+)
+def test_a_line_names_both_types_if_they_differ(old, new, types):
+    [line] = lines({"a": old}, {"a": new})
+    assert line.partition(" (type changed from ")[2] == (f"{types})" if types else "")
+
+
+def test_a_changed_type_does_not_hide_among_changed_values():
+    old = {name: {"limit": 1} for name in "abcde"}
+    new = {name: {"limit": 2} for name in "abcd"} | {"e": {"limit": "2"}}
+    values, types = lines(old, new)
+    assert "in 4 places" in values
+    assert ".e.limit" in types
+    assert "int to str" in types
