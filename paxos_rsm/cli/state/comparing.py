@@ -11,7 +11,8 @@ from paxos_rsm.cli.admin.snapshot import SlotMissed
 from paxos_rsm.cli.failures import EXIT_UNDECIDED, EXIT_WARNINGS, describe
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import warn
-from paxos_rsm.cli.state.members import fetch_at_one_slot, followers_first
+from paxos_rsm.cli.state.caveats import TriedCode, mention_pending_migration, mention_unraised_version
+from paxos_rsm.cli.state.members import answering_statuses, fetch_at_one_slot, followers_first
 from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.cli.state.sources import read_state
 from paxos_rsm.cli.state.users_code import new_machine, running_users_code
@@ -39,7 +40,10 @@ def compare_members(settings: GlobalOptions) -> int:
     if len(settings.endpoints) < 2:
         raise click.UsageError("--diff needs --machine, two SOURCEs, or at least two members in --endpoints")
     first, *others = asyncio.run(followers_first(settings))
-    return max(_compare_pair(first, other, settings.command_timeout_s) for other in others)
+    statuses = answering_statuses(settings)
+    exit_code = max(_compare_pair(first, other, settings.command_timeout_s) for other in others)
+    mention_pending_migration(statuses)
+    return exit_code
 
 
 def _compare_pair(one: str, other: str, timeout_s: float) -> int:
@@ -76,10 +80,17 @@ def compare_with_upgrade(settings: GlobalOptions, source: Path | None, machine_n
     machine = new_machine(machine_name)
     with running_users_code("loading the new dump"):
         load_saved(machine, upgraded)
+    code = TriedCode.of(machine)
     del machine  # the comparison needs the memory
 
-    old_dump = dump_in(saved.slices).data
-    new_dump = dump_in(upgraded.slices).data
+    old_dump = dump_in(saved.slices)
+    exit_code = _compare_upgraded(old_dump.data, dump_in(upgraded.slices).data)
+    statuses = answering_statuses(settings) if source is None else []
+    mention_unraised_version(code, old_dump.cluster_version, statuses)
+    return exit_code
+
+
+def _compare_upgraded(old_dump: bytes, new_dump: bytes) -> int:
     is_declared = is_declared_dump(new_dump)
     if is_declared != is_declared_dump(old_dump):
         warn(

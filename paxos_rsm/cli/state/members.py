@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.cli.admin.snapshot import (
     DUMP_S,
     SlotMissed,
@@ -21,7 +22,7 @@ from paxos_rsm.cli.admin.snapshot import (
 )
 from paxos_rsm.cli.connect import dial
 from paxos_rsm.cli.diagnose.digests import MARGINS, slot_ahead
-from paxos_rsm.cli.direct import ask, ask_first
+from paxos_rsm.cli.direct import ask, ask_each, ask_first, without_login
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.cli.options import GlobalOptions
@@ -38,6 +39,13 @@ async def followers_first(settings: GlobalOptions) -> Sequence[str]:
     if status.objects:
         raise Failure(f"the members run a replicated object. {SEE_STORE_COMMANDS}")
     return endpoints
+
+
+def answering_statuses(settings: GlobalOptions) -> list[StatusResponse]:
+    """Returns the status of each member that answers quickly. It serves only hints, which must not delay a result."""
+    endpoints = map(without_login, settings.endpoints)
+    answers = asyncio.run(ask_each(endpoints, "Admin/Status", settings.dial_timeout_s))
+    return [each for each in answers.values() if isinstance(each, StatusResponse)]
 
 
 def fetch_from_any(settings: GlobalOptions) -> tuple[str, SavedState]:

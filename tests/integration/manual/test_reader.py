@@ -150,10 +150,15 @@ def test_a_state_machine_with_a_running_digest():
 
 
 def test_the_guide_to_the_state_tries_a_repair_on_the_market(reader):
-    proto, service, _ = (each for each in blocks("docs/build/state.md", end="## How it works") if each.file)
-    for block in (proto, service):
-        (reader.folder / block.file).write_text(block.text)
-    reader.read("docs/operate/inspecting.md")
+    """The reader saves only the files that the page names, from the page that it links to."""
+    page = "docs/operate/inspecting.md"
+    instruction = r"Save `(\S+)` and the first `(\S+)` of \[.*?\]\(\.\./(\S+\.md)"
+    *names, linked = re.search(instruction, (ROOT / page).read_text("utf-8")).groups()
+    for name in names:
+        texts = [each.text for each in blocks(f"docs/{linked}") if each.file == name]
+        assert texts, f"{linked} has no {name}"
+        (reader.folder / name).write_text(texts[0])
+    reader.read(page)
     assert '"reserved":4' in reader.type("paxos-rsm state")
 
 

@@ -8,12 +8,14 @@ from unittest.mock import Mock
 import pytest
 
 from paxos_rsm._proto.maintenance_pb2 import SnapshotRequest
+from paxos_rsm.api.admin.admin_service import AdminService
 from paxos_rsm.cli.state import members
 from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.server.bootstrap.machine_loading import load_machine
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.stage import settle
+from tests.support import shelves
 from tests.support.shelves import Shelf
 from tests.support.till import ADD, call_of
 from tests.unit.cli.helpers import refused, run
@@ -174,3 +176,46 @@ def test_a_server_that_ignores_the_slot_is_asked_only_once(stages):
 
 def test_one_endpoint_is_not_enough_to_compare():
     assert "two members" in refused("state", "--diff", "--endpoints", "127.0.0.1:1")
+
+
+class ChangedShelf(Shelf):
+    def Add(self, request, context):
+        request.cents *= 2
+        return super().Add(request, context)
+
+
+class RaisedShelf(ChangedShelf):
+    code_version = oldest_compatible_version = 2
+
+
+@pytest.mark.parametrize(
+    ("name", "words"),
+    [
+        (f"{shelves.__name__}:Shelf", "Note: this code has the same version"),
+        (f"{__name__}:ChangedShelf", "Warning: this code differs from the code on n1, n2"),
+        (f"{__name__}:RaisedShelf", ""),
+    ],
+)
+def test_other_source_under_the_running_version_gets_a_warning(start, name, words):
+    stages = start(2, make_machine=Shelf)
+    asyncio.run(add(stages[0]))
+    result = state(stages, "--diff", "--machine", name)
+    assert (result.exit_code, result.stdout) == (0, "no differences\n")
+    assert words in result.stderr
+    assert ("oldest_compatible_version" in result.stderr) == bool(words)
+
+
+def test_a_comparison_during_a_pause_says_that_it_precedes_the_migration(stages, monkeypatch):
+    assert "migration" not in state(stages, "--diff").stderr
+
+    status = AdminService.status
+
+    def awaiting(self, **options):
+        answer = status(self, **options)
+        answer.awaits_own_version = answer.name == "n3"
+        return answer
+
+    monkeypatch.setattr(AdminService, "status", awaiting)
+    result = state(stages, "--diff")
+    assert result.exit_code == 0
+    assert "before the migration" in result.stderr
