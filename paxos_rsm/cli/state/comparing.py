@@ -20,6 +20,7 @@ from paxos_rsm.errors import ClientError
 from paxos_rsm.inspection.dumps import dump_in
 from paxos_rsm.inspection.trial import load_saved, upgraded_state
 from paxos_rsm.servicer.state.declared.document import is_declared_dump
+from paxos_rsm.servicer.state.declared.records import UNSET
 from paxos_rsm.util.states.dump_text import change_lines
 from paxos_rsm.util.states.dumps import DumpChange, DumpChangeKind, compare_dumps
 
@@ -97,7 +98,7 @@ def _compare_upgraded(old_dump: bytes, new_dump: bytes) -> int:
             f"the state loads, but only one of the dumps is declared, so they are not compared. {CHECK_WITH_SHOW}"
         )
         return EXIT_UNDECIDED
-    changes = _list_changes(old_dump, new_dump)
+    changes = _list_changes(old_dump, new_dump, hides_new_unset=is_declared)
     if is_declared:  # its shape has annotations, which are not values
         changes = [change for change in changes if change.path[:1] != ("shape",)]
     return _verdict_on_upgrade(changes)
@@ -116,11 +117,18 @@ def _verdict_on_upgrade(changes: Sequence[DumpChange]) -> int:
 # ---- the output ------------------------------------------------------------------------------------------
 
 
-def _list_changes(old: bytes, new: bytes) -> list[DumpChange]:
+def _list_changes(old: bytes, new: bytes, hides_new_unset: bool = False) -> list[DumpChange]:
     """Prints the changes, and returns them."""
     with progress("comparing the dumps"):
         changes = compare_dumps(old, new)
+        if hides_new_unset:
+            changes = [change for change in changes if not _is_new_unset(change)]
         most = TERMINAL_CHANGES_MAX if sys.stdout.isatty() else len(changes)
         lines = change_lines(changes, most)
     click.echo("\n".join(lines) or "no differences")
     return changes
+
+
+def _is_new_unset(change: DumpChange) -> bool:
+    """Whether a pydantic model only notes that a field has its default. A user's key would be ``$$unset``."""
+    return change.kind is DumpChangeKind.ADDED and UNSET in change.path

@@ -36,7 +36,7 @@ def show_dump(settings: GlobalOptions, source: Path | None) -> None:
 def show_attributes(settings: GlobalOptions, source: Path | None, machine_name: str, wanted: str) -> None:
     """``wanted`` is an expression about ``self``, or a text to search for. An empty one matches everything."""
     machine = new_machine(machine_name)  # first, so that a wrong name costs no download
-    saved = read_state(settings, source)
+    saved = read_state(settings, source, shown_by=machine)
     with running_users_code("loading the state"):
         load_saved(machine, saved)
     with running_users_code("searching the state"):

@@ -14,12 +14,17 @@ from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogDamaged, SnapshotDamaged
 from paxos_rsm.inspection.dumps import dump_in
 from paxos_rsm.inspection.saved_state import SavedState, read_backup
+from paxos_rsm.machines.version_floor import FIRST_VERSION
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.util.printable import printable
 from paxos_rsm.util.units import human_bytes
 
 
-def read_state(settings: GlobalOptions, source: Path | None) -> SavedState:
-    """Without a ``source``, the state comes from the member that a backup would choose."""
+def read_state(settings: GlobalOptions, source: Path | None, shown_by: object = None) -> SavedState:
+    """Without a ``source``, the state comes from the member that a backup would choose.
+
+    ``shown_by`` is the machine whose attributes the command prints in place of the dump.
+    """
     if source is None:
         with progress("fetching the state"):
             origin, saved = fetch_from_any(settings)
@@ -31,15 +36,18 @@ def read_state(settings: GlobalOptions, source: Path | None) -> SavedState:
         origin = str(source)
         with opened(source) as file:
             saved = read_backup(file, origin)
-    click.echo(printable(f"{origin}: {_summary(saved)}"), err=True)
+    click.echo(printable(f"{origin}: {_summary(saved, shown_by)}"), err=True)
     return saved
 
 
-def _summary(saved: SavedState) -> str:
+def _summary(saved: SavedState, shown_by: object) -> str:
     dump = dump_in(saved.slices)
     parts = [saved.machine] if saved.machine else []
     if dump.cluster_version is not None:
         parts.append(f"version {dump.cluster_version}")
+        saved_version = max(dump.cluster_version, FIRST_VERSION)
+        if isinstance(shown_by, ServiceMachine) and saved_version < shown_by.oldest_compatible_version:
+            parts.append(f"shown as migrated to version {shown_by.code_version}")
     parts += [f"slot {saved.slot}", human_bytes(len(dump.data))]
     return ", ".join(parts)
 

@@ -1,7 +1,7 @@
 """Compares a migrated value with its annotation.
 
-Only a changed annotation binds its values. An unchanged one never did, and the earlier code has run with whatever it
-stored. Even there, a plain dict in the place of a record is refused, because a migration has probably built it.
+A strict comparison finds every value of another type. A lenient one finds only a plain dict in the place of a record,
+because a migration has probably built that.
 """
 
 import types
@@ -23,26 +23,26 @@ _PYDANTIC_TYPE_MODULES = ("pydantic.types", "pydantic.networks")
 """Their types stand for other classes, as AwareDatetime and EmailStr do."""
 
 
-def misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) -> str | None:
-    """Describes a part of the value that contradicts the hint, such as "a str". It does not look into records."""
+def misfits(classes: StateClasses, value: Any, hint: TypeHint, is_strict: bool) -> list[str]:
+    """Describes each part of the value that contradicts the hint, such as "a str". It does not look into records."""
     cls = type(value)
     if cls is hint.cls and cls in SCALAR_WRITERS:
-        return None
+        return []
     if cls is SavedRecord:
         record = classes.by_name.get(value.get(TAG))
         if record is None:
-            return None  # the writer refuses it, with its whole path
+            return []  # the writer refuses it, with its whole path
         if record.cls is hint.cls:
-            return None
+            return []
         cls = record.cls
     alternatives = hint.arguments if hint.cls is types.UnionType else (hint,)
     candidates = [each for each in alternatives if _is_accepted(cls, each.cls)]
     if not candidates:
         if cls is dict and any(each.cls in classes.by_class for each in alternatives):
-            return "a plain dict. Change an instance in place, or call its class"
-        return f"a {cls.__name__}" if is_changed else None
-    problems = [_inner_misfit(classes, value, each, is_changed) for each in candidates]
-    return None if None in problems else problems[0]
+            return ["a plain dict. Change an instance in place, or call its class"]
+        return [f"a {cls.__name__}"] if is_strict else []
+    problems = [_inner_misfits(classes, value, each, is_strict) for each in candidates]
+    return problems[0] if all(problems) else []
 
 
 def _is_accepted(cls: type, declared: type) -> bool:
@@ -55,16 +55,15 @@ def _is_accepted(cls: type, declared: type) -> bool:
     return issubclass(cls, declared)
 
 
-def _inner_misfit(classes: StateClasses, value: Any, hint: TypeHint, is_changed: bool) -> str | None:
-    if is_changed and hint.keys is not None and not hint.required_keys <= value.keys() <= hint.keys.keys():
-        return f"a dict with the keys {quoted(list(value))}"
-    if is_changed and _is_fixed_tuple(value, hint) and len(value) != len(hint.arguments):
-        return f"a tuple of {len(value)} items"
+def _inner_misfits(classes: StateClasses, value: Any, hint: TypeHint, is_strict: bool) -> list[str]:
+    problems = []
+    if is_strict and hint.keys is not None and not hint.required_keys <= value.keys() <= hint.keys.keys():
+        problems.append(f"a dict with the keys {quoted(list(value))}")
+    if is_strict and _is_fixed_tuple(value, hint) and len(value) != len(hint.arguments):
+        problems.append(f"a tuple of {len(value)} items")
     for part, part_hint in _parts(value, hint):
-        problem = misfit(classes, part, part_hint, is_changed)
-        if problem is not None:
-            return problem
-    return None
+        problems.extend(misfits(classes, part, part_hint, is_strict))
+    return problems
 
 
 def _is_fixed_tuple(value: Any, hint: TypeHint) -> bool:

@@ -71,6 +71,11 @@ class StateWriter:
         """Returns the members of a set in the order in which to visit them. Their nodes are sorted afterwards."""
         return values
 
+    def check_fields(self, record: RecordClass, value: object, fields: dict[str, Any]) -> None:
+        """Raises Unsavable if an instance must not be written with these fields."""
+        if self.is_strict and not record.is_open:
+            _refuse_undeclared(record, fields)
+
     def replacement(self, value: object) -> object:
         """Returns what to write instead of a value of an unknown class. It must stay alive. Raises Unsavable."""
         cls = type(value)
@@ -212,8 +217,7 @@ class _WritingPass:
                 node[name] = self._write(each, depth)
             except Unsavable as error:
                 raise error.inside(f".{name}") from None
-        if self._writer.is_strict and not record.is_open:
-            _refuse_undeclared(record, fields)
+        self._writer.check_fields(record, value, fields)
         return node
 
     def _items(self, values: Any, depth: int) -> list[Any]:

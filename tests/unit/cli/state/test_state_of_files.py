@@ -10,6 +10,7 @@ import threading
 from contextlib import closing, suppress
 from random import Random
 
+import pydantic
 import pytest
 
 from paxos_rsm.cli.state import progress
@@ -218,6 +219,75 @@ def test_only_the_values_of_a_declared_state_decide(tmp_path, old, new, code, wo
     result = run("state", path, "--diff", "--machine", f"{__name__}:{new.__name__}")
     assert result.exit_code == code, result.output
     assert words in result.output
+
+
+@pytest.mark.parametrize(("cls", "is_migrated"), [(DeclaredShelf, False), (WiderShelf, True)])
+def test_the_header_says_whether_the_attributes_are_migrated(tmp_path, cls, is_migrated):
+    path = write_backup_of(filled(DeclaredShelf, nut=46), tmp_path / "b.db")
+    result = run("state", path, "--machine", f"{cls.__module__}:{cls.__name__}", "--show", "nut")
+    assert result.exit_code == 0
+    assert "version 1" in result.stderr
+    assert ("migrated to version 2" in result.stderr) == is_migrated
+
+
+Card = pydantic.create_model("Card", cents=(int, 0))
+LongerCard = pydantic.create_model("Card", cents=(int, 0), points=(int, 7))
+
+
+class Cards(DeclaredShelf):
+    cards: list[Card] = [Card(), Card(cents=1)]  # noqa: RUF012
+
+
+class LongerCards(DeclaredShelf):
+    code_version = oldest_compatible_version = 2
+    cards: list[LongerCard] = []  # noqa: RUF012
+
+
+def test_a_new_field_of_a_model_is_listed_without_its_bookkeeping(tmp_path):
+    path = write_backup_of(filled(Cards), tmp_path / "b.db", saved_by="DeclaredShelf")
+    result = run("state", path, "--diff", "--machine", f"{__name__}:LongerCards")
+    assert result.exit_code == 0
+    assert "added .state.cards[1].points: 7" in result.stdout
+    assert "$unset" not in result.stdout
+
+
+OLD_BANK = """\
+from tests.support.shelves import DeclaredShelf
+
+class Bank(DeclaredShelf):
+    pass
+"""
+CARELESS_REPAIR = """\
+    code_version = oldest_compatible_version = 2
+    migrations = {2: lambda state: {"items": state["items"] | {f"name{n}": 0 for n in range(500, 506)}}}
+"""
+
+
+@pytest.mark.slow
+def test_the_manuals_recipe_lists_every_change(tmp_path):
+    recipes = set()
+    for page in ("docs/operate/runbook.md", "docs/reference/state-command.md"):
+        parts = (ROOT / page).read_text("utf-8").split("```")
+        (block,) = [part for part in parts if "diff old.txt" in part]
+        recipes.add(block.partition("\n")[2])
+    (recipe,) = recipes
+    for folder, source in (("old", OLD_BANK), ("new", OLD_BANK + CARELESS_REPAIR)):
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / "bank.py").write_text(source)
+    items = {f"name{n}": 7000 + n for n in range(1000)}
+    write_backup_of(filled(DeclaredShelf, **items), tmp_path / "before.db")
+    path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
+    environment = own_environment() | {"PATH": path, "PYTHONPATH": str(ROOT)}
+
+    result = subprocess.run(
+        ["sh", "-ec", recipe], cwd=tmp_path, env=environment, capture_output=True, text=True
+    )
+
+    before = [line for line in result.stdout.splitlines() if line.startswith("<")]
+    assert len(before) == 6, result.stdout + result.stderr
+    for line, n in zip(before, range(500, 506), strict=True):
+        assert f"name{n}" in line
+        assert str(7000 + n) in line
 
 
 class RawNotes(SimpleVersionedMachine):

@@ -151,6 +151,67 @@ def test_a_migration_may_call_the_new_classes():
     assert migrated(PRODUCTS, shelf, shelf) == shelf([Product(250, 46)])
 
 
+Money = product(("amount", Decimal), name="Money")
+Coin = product(("amount", Decimal), name="Coin", frozen=True, slots=True)
+Fee = NamedTuple("Fee", [("amount", Decimal)])  # noqa: UP014
+Bill = pydantic.create_model("Bill", amount=Decimal)
+Purse = product(("coins", dict[str, list[Money]]), name="Purse")
+
+
+def as_money(saved, amount):
+    saved.clear()
+    saved.update({"$": "Money", "amount": amount})
+    return saved
+
+
+@pytest.mark.parametrize(
+    ("annotation", "build"),
+    [
+        (Money, lambda saved, amount: Money(amount)),
+        (Money | list[Any], lambda saved, amount: [(Money(amount),)]),
+        (set[Coin], lambda saved, amount: {Coin(amount)}),
+        (dict[Fee, int], lambda saved, amount: {Fee(amount): 1}),
+        (Bill, lambda saved, amount: Bill.model_construct(amount=amount)),
+        (Purse, lambda saved, amount: Purse({"a": [Money(amount)]})),
+        (Money, as_money),
+        (Purse, lambda saved, amount: Purse({"a": [as_money(saved, amount)]})),
+    ],
+)
+def test_an_instance_of_a_new_class_must_fit_at_any_depth(annotation, build):
+    data = dump_of(Coin | Any, Coin(Decimal(1))).replace(b"Coin", b"Gone").replace(b"frozen ", b"")
+    assert "Decimal('2.5')" in repr(migrated(data, annotation, lambda saved: build(saved, Decimal("2.5"))))
+    with pytest.raises(MachineFailed, match=r"self\.value.*amount is declared as Decimal, but has a float"):
+        migrated(data, annotation, lambda saved: build(saved, 2.5))
+
+
+def test_a_plain_dict_is_refused_inside_a_built_instance():
+    with pytest.raises(MachineFailed, match="plain dict"):
+        migrated(PRODUCTS, Purse, lambda each: Purse({"a": [{"$": "Money", "amount": Decimal(1)}]}))
+
+
+def test_a_built_instance_of_an_unchanged_class_must_fit():
+    with pytest.raises(MachineFailed, match=r"\[1\].price is declared as int, but has a float"):
+        migrated(PRODUCTS, list[Product], lambda each: each.append(Product(2.5)))
+    either = Product | Money
+    with pytest.raises(MachineFailed, match="amount is declared as Decimal"):
+        migrated(dump_of(either, Product(1)), either, lambda each: as_money(each, 2.5))
+
+
+def test_a_stored_misfit_survives_in_a_built_instance_and_excuses_no_other():
+    data = dump_of(Product, Product(2.5))
+    assert migrated(data, Product, lambda each: Product(each.pop("price"), 1)) == Product(2.5, 1)
+    for wrong in (Product("2.5"), Product(2.5, 2.5)):
+        with pytest.raises(MachineFailed, match="is declared as int"):
+            migrated(data, Product, lambda each, wrong=wrong: wrong)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"), [(list[Product], [{"price": 1}]), (Purse, Purse({"a": [{"amount": 1}, 2]}))]
+)
+def test_a_stored_plain_dict_survives_a_migration(annotation, value):
+    assert migrated(dump_of(annotation, value), annotation, lambda each: None) == value
+
+
 def test_an_immutable_instance_finds_its_equal():
     data = dump_of(tuple[Key, dict[Key, int]], (Key("a"), {Key("a"): 5}))
     assert migrated(data, int, lambda pair: pair[1][pair[0]]) == 5
