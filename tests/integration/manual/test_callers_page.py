@@ -21,6 +21,7 @@ from tests.support.protos import generate
 pytestmark = pytest.mark.manual
 
 PAGE = "docs/build/grpc-callers.md"
+TOKENS = "## Check a token in a method"
 FRONT = "docs/build/grpc-front.md"
 CALLING = "docs/build/grpc-calling.md"
 
@@ -29,7 +30,7 @@ def test_the_service_port_and_the_front(tmp_path):
     copy_example(tmp_path)
     shutil.copy(EXAMPLE / "front.py", tmp_path)
     generate(tmp_path)
-    owned, member, spend, spent = blocks(PAGE)
+    owned, member, spend, spent = blocks(PAGE, end=TOKENS)
     front, with_token, spent_with_token = blocks(FRONT)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         for file, _, text in (owned, spend, with_token):
@@ -66,6 +67,30 @@ def test_the_service_port_and_the_front(tmp_path):
         assert b"the-subject" in written
         # The token of with_token.py has the same first part.
         assert [part for part in valid.split(".") if part.encode() in written] == []
+
+
+def test_a_method_checks_a_token(tmp_path):
+    proto, code, member, votes = blocks(PAGE, begin=TOKENS)
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
+        for file, _, text in (proto, code):
+            (tmp_path / file).write_text(text)
+        *preparation, server = typed(member.text)
+        reader.shell("\n".join(preparation))
+        urls = " --listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380"
+        _, output = reader.start(reader.here(server + urls))
+        eventually(lambda: "ready to serve" in output.read_text(), "member")
+        reader.console(votes.text)
+
+        def post(method, secret):
+            token = jwt.encode({"sub": "bob", "exp": time.time() + 3600}, secret)
+            url = reader.here("http://127.0.0.1:2382/Poll/") + method
+            headers = {"Authorization": f"Bearer {token}"}
+            return httpx.post(url, json={"choice": "tea"}, headers=headers, trust_env=False, timeout=None)
+
+        secret = reader.environment["POLL_SECRET"]
+        assert post("Vote", secret).json() == {"voter": "bob"}
+        assert post("Vote", secret[::-1]).status_code == 401
+        assert post("Record", secret).json()["code"] == "unimplemented"
 
 
 def test_curl_python_and_the_request_of_a_web_page(tmp_path):

@@ -1,4 +1,4 @@
-"""The limits of ``docs/reference/limits.md`` that depend on the process in which a real server runs a method."""
+"""The limits of ``docs/reference/objects.md`` that depend on the process in which a real server runs a method."""
 
 import asyncio
 import itertools

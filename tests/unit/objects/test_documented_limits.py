@@ -1,4 +1,4 @@
-"""The limits of ``docs/reference/limits.md`` on depth and size, in a new cluster. The numbers are the manual's."""
+"""The limits of ``docs/reference/objects.md`` on depth and size, in a new cluster. The numbers are the manual's."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ DIFFERENCES = {
     "is another class": "fromkeys pickling iterator_pickle iterator_pickling reversed_new sizeof "
     "do_not_rehash_dict_keys free_after_iterating gc_doesnt_blowup",
 }
-"""The tests that need what the table in docs/reference/limits.md rules out."""
+"""The tests that need what the table in docs/reference/objects.md rules out."""
 
 
 @pytest.mark.slow
