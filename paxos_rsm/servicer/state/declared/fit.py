@@ -6,6 +6,7 @@ because a migration has probably built that.
 
 import types
 from collections.abc import Iterator
+from enum import Enum
 from typing import Any
 
 from paxos_rsm.servicer.state.declared.built_in import (
@@ -43,6 +44,16 @@ def misfits(classes: StateClasses, value: Any, hint: TypeHint, is_strict: bool) 
         return [f"a {cls.__name__}"] if is_strict else []
     problems = [_inner_misfits(classes, value, each, is_strict) for each in candidates]
     return problems[0] if all(problems) else []
+
+
+def stores_enum_values(owner: type, hint: TypeHint) -> bool:
+    """Whether a field holds the values of an enum instead of its members, as pydantic's ``use_enum_values`` orders."""
+    config = getattr(owner, "model_config", None)
+    return isinstance(config, dict) and bool(config.get("use_enum_values")) and _mentions_enum(hint)
+
+
+def _mentions_enum(hint: TypeHint) -> bool:
+    return issubclass(hint.cls, Enum) or any(map(_mentions_enum, hint.arguments))
 
 
 def _is_accepted(cls: type, declared: type) -> bool:

@@ -184,6 +184,16 @@ def test_an_instance_of_a_new_class_must_fit_at_any_depth(annotation, build):
         migrated(data, annotation, lambda saved: build(saved, 2.5))
 
 
+def test_a_model_with_use_enum_values_may_hold_those_values():
+    plan = enum.Enum("Plan", {"FREE": "free"})
+    config = pydantic.ConfigDict(use_enum_values=True)
+    model = pydantic.create_model("Account", plans=list[plan], cents=int, __config__=config)
+    data = dump_of(int, 1)
+    assert migrated(data, model, lambda cents: model(plans=[plan.FREE], cents=cents)).plans == ["free"]
+    with pytest.raises(MachineFailed, match="cents"):
+        migrated(data, model, lambda cents: model.model_construct(plans=[], cents="1"))
+
+
 def test_a_plain_dict_is_refused_inside_a_built_instance():
     with pytest.raises(MachineFailed, match="plain dict"):
         migrated(PRODUCTS, Purse, lambda each: Purse({"a": [{"$": "Money", "amount": Decimal(1)}]}))
