@@ -4,17 +4,19 @@ Only the addresses differ.
 """
 
 import json
+import os
 import re
 import shutil
 import subprocess
 import sys
 import time
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 
 import pytest
 
 from tests.integration.deployment.namespaces import SUBNET
-from tests.integration.services.bank import release
+from tests.integration.services.bank import CLASS, release
 from tests.integration.waiting import eventually
 from tests.interop.deployment_pages import (
     CLUSTERS_PAGE,
@@ -41,9 +43,27 @@ pytestmark = pytest.mark.timeout(1800)
 BEFORE_RESTART = "0.11.0", "3410750d"
 """The last release without `install.sh --restart` and without PaxosClusterDown, and its commit."""
 PROMETHEUS = "curl -sS http://127.0.0.1:9090/api/v1"
+QUERY = "promtool query instant http://127.0.0.1:9090"
 DATA = "/var/lib/paxos-rsm"
 DISK = "mkdir /data; mount -t tmpfs tmpfs /data; mkdir -p /data/paxos/lost+found"
 """Another file system, whose folder for the server looks like the root of a new disk."""
+PAUSING_VERSION = {CLASS: f"{CLASS}    code_version = oldest_compatible_version = 2\n"}
+STEADY_CALLER = """
+import grpc, pathlib, sys, time, bank_pb2, bank_pb2_grpc
+from paxos_rsm.grpcio import FailoverChannel
+
+files = "certs/ca.crt", "callers/ann.key", "callers/ann.crt"
+credentials = grpc.ssl_channel_credentials(*(pathlib.Path("paxos", each).read_bytes() for each in files))
+options = [("grpc.max_reconnect_backoff_ms", 2000)]
+channels = [grpc.secure_channel(address, credentials, options) for address in sys.argv[1:]]
+bank = bank_pb2_grpc.BankStub(FailoverChannel(channels))
+while not pathlib.Path("enough").exists():
+    began = time.monotonic()
+    account = bank.Deposit(bank_pb2.DepositRequest(name="steady", cents=1), timeout=300)
+    print(account.cents, time.monotonic() - began, flush=True)
+    time.sleep(0.1)
+"""
+"""Prints the balance and the seconds of each call, which has an idempotency key. Ends at the first failure."""
 
 
 class Admin(Operator):
@@ -62,6 +82,31 @@ class Admin(Operator):
         assert "OK\n" in self.type(check, None)
         self.wait_until_well()
         self.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
+
+    @contextmanager
+    def steady_caller(self):
+        """Calls the bank throughout the block, and checks that each call ran once.
+
+        Yields a list, which has the seconds of each call after the block.
+        """
+        (self.home / "caller.py").write_text(STEADY_CALLER)
+        python = "PYTHONPATH=$(ls bank-1.0-*.whl) /opt/paxos-rsm/bin/python"
+        addresses = " ".join(f"{ADDRESSES[name]}:2382" for name in SERVERS)
+        waits_s = []
+        with ThreadPoolExecutor() as pool:
+            caller = pool.submit(self.type, f"{python} caller.py {addresses} > answers")
+            try:
+                eventually(lambda: caller.done() or self.type("cat answers || true").startswith("1 "), "call")
+                yield waits_s
+            finally:
+                self.type("touch enough")
+        caller.result()
+        for count, line in enumerate((self.home / "answers").read_text().splitlines(), 1):
+            cents, seconds = line.split()
+            assert int(cents) == count
+            waits_s.append(float(seconds))
+        account = self.type("""paxos-rsm call Bank GetAccount '{"name": "steady"}'""")
+        assert int(json.loads(account)["cents"]) == len(waits_s)
 
     def critical_alerts(self):
         """Returns the names of the critical alerts that fire."""
@@ -212,7 +257,7 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
     assert admin.units("MainPID") == before
 
 
-def test_a_service_is_deployed_and_its_unit_waits_for_the_disk(admin, tmp_path):
+def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admin, tmp_path, tell):
     def build_bank(version, edits):
         project = tmp_path / version
         release(project, edits)
@@ -228,7 +273,7 @@ def test_a_service_is_deployed_and_its_unit_waits_for_the_disk(admin, tmp_path):
         host.wait_until_booted()
 
     build(ROOT, admin.home / "dist")
-    declared, make_wheel, *steps, call, _, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    declared, make_wheel, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
     deposit = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
     printing = {deposit: f"{deposit}        print(request.name)\n"}
     build_bank("1.0", printing)
@@ -245,9 +290,23 @@ def test_a_service_is_deployed_and_its_unit_waits_for_the_disk(admin, tmp_path):
     admin.wait_for("ssh db1 journalctl -o cat -p info..info -t paxos-rsm", "<0>one\n<0>two\n")
     assert admin.type("ssh db1 journalctl -q -p crit -t paxos-rsm") == ""
 
-    build_bank("1.1", {**printing, "    def dump(": "    code_version = 2\n\n    def dump("})
-    admin.type(roll_out)
-    admin.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+    # A new version pauses the service, and no call fails.
+    build_bank("1.1", {**printing, **PAUSING_VERSION})
+    assert "no differences" in admin.type(try_out)
+    programs = "for host in $SERVERS; do ssh $host 'stat -c %i /opt/paxos-rsm*'; done"
+    inodes_before = admin.type(programs).split()
+    with admin.steady_caller() as waits_s:
+        admin.type(roll_out)
+        load = os.getloadavg()[0]
+        admin.wait_for(f"{QUERY} 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+    tell(
+        f"the longest of {len(waits_s)} calls beside the install loop of {SERVICE_PAGE} waited {max(waits_s):.1f} s"
+        f" (load average {load:.1f} on {os.cpu_count()} cores)"
+    )
+    for before, after in zip(inodes_before, admin.type(programs).split(), strict=True):
+        assert before != after, "the prepared copy has not replaced the program"
+
+    # The members go back to a backup of the new version.
     admin.type(f"paxos-rsm backup --to /var/lib/paxos-rsm-backup\n{call}")
     admin.type(blocks(RUNBOOK, RESTORE)[0].text)
     assert '{"name":"ann","cents":"10"}' in admin.type(call)
