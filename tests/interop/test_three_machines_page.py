@@ -17,7 +17,7 @@ import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.integration.deployment.units import skip_without_units
-from tests.integration.services.bank import CLASS, release
+from tests.integration.services.bank import CLASS, OWN_DUMP, release
 from tests.interop.computers import HOME, Computers
 from tests.interop.deployment_pages import (
     CLUSTERS_PAGE,
@@ -340,6 +340,7 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
 
     build_bank(2)
     reader.type(roll_out.replace("shop-", "bank-"))
+    reader.type(inline("sh paxos/backup/install.sh --restart"))
     reader.wait_for("paxos-rsm submit 0", "1 at version 2")
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
 
@@ -501,7 +502,7 @@ def deploy_an_older_service(reader, folder):
     """Follows the guide of a service with the last release that has no named clusters. Returns the guide's step 1."""
     build_release(*BEFORE_NAMES, folder / "older", reader.fourth.path(f"{HOME}/dist"))
     declared, make_wheel, *steps, _, _, _, _ = (each.text for each in blocks(SERVICE_PAGE))
-    release(project := folder / "bank")
+    release(project := folder / "bank", OWN_DUMP)
     (project / "pyproject.toml").write_text(declared)
     subprocess.run(make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True)
     shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
