@@ -43,7 +43,7 @@ FIELDS = {
     ),
     "SlotState": Fields("ballot entry decided"),
     "ConfigurationHistory": Fields("newest current forming _founders _changes"),
-    "Acceptor": Fields("promised", constant="_core holds"),
+    "Acceptor": Fields("promised", constant="_core lease_promises"),
     "Decisions": Fields(
         "_watermark_ballot _watermark _requests _silent_peer",
         constant="_core",

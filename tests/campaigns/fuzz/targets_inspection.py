@@ -9,7 +9,7 @@ from paxos_rsm.inspection.saved_state import read_backup
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.util.states.dump_text import change_lines
 from paxos_rsm.util.states.dumps import compare_dumps
-from tests.campaigns.fuzz.target import Target, require
+from tests.campaigns.fuzz.target import Answered, Target, require
 from tests.support.shelves import filled
 from tests.unit.core.datadir.helpers import backup_bytes
 
@@ -37,6 +37,10 @@ def _compare(data):
     require(bool(changes) == (old != new), "different bytes count as equal")
     lines = change_lines(changes, len(changes))
     require(all(line.isprintable() for line in lines), "a line has a control character")
+    try:
+        json.loads(old), json.loads(new)
+    except (ValueError, RecursionError):
+        raise Answered from None  # the comparison has fallen back on bytes
 
 
 def _make_snapshot(rng):
