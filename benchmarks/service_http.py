@@ -6,7 +6,7 @@
 HTTP/2, all share one. Each load of commands is checked against the balance of its account.
 
 The application runs in one uvicorn worker, because its state is in memory. It writes no access log, and serves only
-HTTP/1.1. uvicorn is faster with the packages httptools and uvloop, so the first line says which of them it has found.
+HTTP/1.1. It needs httptools and uvloop, which ``fastapi[standard]`` installs, because uvicorn is much slower without.
 
 If etcd is installed, three members of the store then get the same puts and ranges as three members of etcd, at their
 leaders. ``ETCD=path`` chooses the program. Puts are checked against the revision. CPU time is that of all members.
@@ -50,6 +50,7 @@ STORE_CALLS = {
 }
 HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
 LOADS = {f"{IN_FLIGHT} in flight": IN_FLIGHT, "sequential": 1}
+BASELINE_PACKAGES = "fastapi", "uvicorn", "httptools", "uvloop"
 
 
 class DepositRequest(BaseModel):
@@ -79,7 +80,8 @@ def serve_with_fastapi(listener: socket.socket) -> None:
     async def get_account(request: GetAccountRequest) -> Account:
         return Account(name=request.name, cents=cents[request.name])
 
-    uvicorn.Server(uvicorn.Config(application, log_level="error", access_log=False)).run([listener])
+    config = uvicorn.Config(application, http="httptools", loop="uvloop", log_level="error", access_log=False)
+    uvicorn.Server(config).run([listener])
 
 
 @contextmanager
@@ -189,8 +191,9 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=1, help="duration of each load")
     options = parser.parse_args()
-    packages = ("fastapi", "uvicorn", "httptools", "uvloop")
-    print(", ".join(f"{each} {version(each)}" if find_spec(each) else f"no {each}" for each in packages))
+    if missing := [each for each in BASELINE_PACKAGES if not find_spec(each)]:
+        parser.error(f"the comparison with FastAPI needs {' and '.join(missing)}; run `make setup`")
+    print(", ".join(f"{each} {version(each)}" for each in BASELINE_PACKAGES))
     with (
         tempfile.TemporaryDirectory() as folder,
         PortHolder() as holder,
