@@ -7,7 +7,7 @@ All clients log in as one user, and each has a view and a lock with the default 
 
     idle      CPU time of all servers together, and per client after subtracting that of an empty cluster
     leader    kills the leader, and restarts it when the fleet has recovered
-    rolling   restarts one server after another with SIGTERM
+    rolling   restarts one server after another with SIGTERM; CPU time includes the starts and the renewals meanwhile
     all       kills all servers, and restarts them at once
 
 The fleet has recovered when every view shows a new write. A lost lock stays lost in later steps. Clients and servers
@@ -97,6 +97,12 @@ def tls_group(endpoint: str) -> str:
     printed = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
     found = re.search(r"(?:Temp Key|group): (?:ECDH, )?(\w+)", printed)
     return found[1] if found else "unknown"
+
+
+def ended_cpu_s() -> float:
+    """Returns the CPU time of all child processes that have ended, such as stopped servers."""
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
 
 
 class FleetRun:
@@ -217,7 +223,7 @@ class FleetRun:
         return report
 
     async def restart_in_turn(self) -> str:
-        began = time.monotonic()
+        began, before_s = time.monotonic(), self._cpu_s() + ended_cpu_s()
         for endpoint in self._servers.endpoints:
             self._servers.end_member(endpoint, signal.SIGTERM)
             self._servers.start_member(endpoint)
@@ -226,8 +232,11 @@ class FleetRun:
             except TimeoutError:
                 return f"stopped, because a restarted server did not answer within {self._given.timeout:g} s"
         report = await self._recovery(self._servers.endpoints[0], began)
+        spent_s = self._cpu_s() + ended_cpu_s() - before_s
+        _, _, handshakes = await self._counts()
+        each_ms = spent_s * 1000 / (handshakes - self._handshakes)
         await asyncio.sleep(TTL_S)  # a lock that is no longer renewed ends meanwhile
-        return report
+        return f"{report} and {spent_s:.1f} s of the servers' CPU time, {each_ms:.2f} ms per handshake"
 
     async def restart_all(self) -> str:
         began = time.monotonic()

@@ -34,8 +34,9 @@ def test_growth_compares_both_sizes_with_etcd():
 def test_a_fleet_recovers_from_a_restart_of_our_servers_and_of_etcd():
     options = "--etcd", "--clients", "3", "--seconds", "0.3", "--bcrypt-cost", "4"
     printed = subprocess.check_output(
-        [sys.executable, "-m", "benchmarks.fleet", *options, "idle", "all"], text=True
+        [sys.executable, "-m", "benchmarks.fleet", *options, "idle", "rolling", "all"], text=True
     )
-    assert [printed.count(each) for each in ("CPU time per client", "3 views current")] == [2, 2]
+    assert [printed.count(each) for each in ("CPU time per client", "3 views current")] == [2, 4]
+    assert printed.count("ms per handshake") == 2
     assert printed.count("TLS group: ") == 2
     assert " 0.0 handshakes" not in printed.splitlines()[0]
