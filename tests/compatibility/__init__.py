@@ -10,6 +10,8 @@
 ``service.tar.xz``                the log, a snapshot and a backup of a gRPC service (``service.py``), from 0.8.0 on
 ``service-format-2.tar.xz``       the same with error details and callers (``service_format_2.py``), from 0.9.0 on
 ``service-marks.tar.xz``          three members' logs with marks and logged IDs (``service_marks.py``), from 0.10.0 on
+``service-declared.tar.xz``       a declared state with every tag, and its migration (``declared/``), from 0.12.0 on
+``service-paused.tar.xz``         three members' snapshots and a backup from a pause (``declared/``), from 0.12.0 on
 ``program.py``                    a program that uses what the release added to the client, as its manual describes
 
 ``python -m tests.compatibility.record COMMIT`` writes everything except the program.

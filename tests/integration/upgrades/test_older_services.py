@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.compatibility import FOLDER, service_format_2, service_marks
+from tests.compatibility import service_format_2, service_marks
 from tests.compatibility.record import (
     FORMAT_2_ARCHIVE,
     MARKS_ARCHIVE,
@@ -12,31 +12,12 @@ from tests.compatibility.record import (
     record_format_2,
     record_marks,
     record_service,
-    unpack,
 )
 from tests.compatibility.service import MACHINE, sign
 from tests.integration.comparisons import marks
+from tests.integration.upgrades.archives import archives
 from tests.integration.upgrades.older_clusters import restored, started
 from tests.integration.waiting import status_now
-
-
-def archives(name, record):
-    """Returns a fixture that unpacks this archive of each release, and that of the current code."""
-    recorded = sorted(each.parent.name for each in FOLDER.glob(f"*/{name}"))
-
-    @pytest.fixture(scope="module", params=[*recorded, "unreleased"])
-    def unpacked(request, tmp_path_factory):
-        copy = tmp_path_factory.mktemp("service")
-        if request.param in recorded:
-            folder = FOLDER / request.param
-        else:
-            record(folder := copy)
-        with (folder / name).open("rb") as archive:
-            unpack(archive, copy)
-        return copy
-
-    return unpacked
-
 
 data = archives(SERVICE_ARCHIVE, record_service)
 format_2 = archives(FORMAT_2_ARCHIVE, record_format_2)

@@ -1,0 +1,10 @@
+"""The service in each release's ``service-declared.tar.xz`` and ``service-paused.tar.xz``.
+
+``exhibits.py``                       values that use every tag of the dump's format
+``museum.py``                         the proto, and the calls of a client
+``version_1.py``, ``version_2.py``    the service before and after a migration
+``description.py``                    lists a whole state, without the code that dumps it
+``record.py``                         writes both archives
+
+Apart from the recorder, these must never change their behaviour. Pin a later addition to the format in a new service.
+"""

@@ -1,0 +1,34 @@
+"""Runs the servers whose data a release records."""
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from paxos_rsm.testing import LocalCluster
+from tests.integration.upgrades.older_clusters import started
+
+SMALL = {"log-segment-bytes": 64 << 10}
+
+
+@contextmanager
+def servers(
+    folder: Path, size: int = 1, machine: str | None = None, options: dict[str, int] | None = None
+) -> Iterator[LocalCluster]:
+    """Runs a cluster whose data is kept without its logs. Its servers are killed at the end."""
+    with LocalCluster(size, directory=folder, machine=machine, options=SMALL | (options or {})) as cluster:
+        cluster.start()
+        yield cluster
+    for server in cluster:
+        server.log_path.unlink()
+    flags = cluster["n1"].flags
+    (folder / "initial-cluster").write_text(flags[flags.index("--initial-cluster") + 1])
+
+
+@contextmanager
+def continued(source: Path, folder: Path, machine: str) -> Iterator[LocalCluster]:
+    """Like :func:`servers`, for one server that starts on a copy of ``source``."""
+    shutil.copytree(source, folder)
+    with closing(LocalCluster(1, directory=folder, machine=machine, options=SMALL)) as cluster:
+        yield started(cluster)
+    cluster["n1"].log_path.unlink()
