@@ -195,6 +195,26 @@ async def test_after_the_timeout_a_blocked_member_votes_and_sends_its_callers_aw
         assert await probes(new) == [200, 200]
 
 
+async def test_the_leader_warns_once_that_a_pause_has_timed_out(caplog):
+    async with paused_cluster(pause_timeout_ms=3000) as members:
+        assert "--pause-timeout-ms" not in caplog.text
+        assert await call(members[0], ADD, 1) == 7
+        assert [each.levelname for each in caplog.records if "--pause-timeout-ms" in each.message] == [
+            "WARNING"
+        ]
+
+
+async def test_a_member_that_goes_back_warns_of_no_wait_and_no_timeout(caplog):
+    async with paused_cluster() as members:
+        assert "commands wait" in caplog.text
+        await members[2].server.stop()
+        assert await call(members[0], ADD, 1) == 7
+        assert "--pause-timeout-ms" not in caplog.text
+        caplog.clear()
+        assert await call(await members.start(2, OLD), ADD, 1) == 8
+        assert "commands wait" not in caplog.text
+
+
 async def test_doctor_notes_a_pause_and_warns_only_after_its_timeout():
     async with paused_cluster(pause_timeout_ms=3000) as members:
         overview = await members.overview()

@@ -41,6 +41,10 @@ FIX_CONVERSION = (
     "host and of the order of sets, and restart every upgraded member with that code. Or go back "
     "(docs/build/changing-code.md)"
 )
+PAUSE_TIMED_OUT = (
+    "no further member was upgraded within --pause-timeout-ms, so the service resumes with the earlier code, and the "
+    "upgraded members do not serve. Upgrade the next member, or go back (docs/build/changing-code.md)"
+)
 
 
 class ServicePolicy(RawPolicy):
@@ -196,7 +200,8 @@ class ServicePolicy(RawPolicy):
     def _log_changes(self, members: ConnectedCodes) -> None:
         """Logs once that commands wait, and once that the conversions differ."""
         lacks_old_code = self._terms.are_too_old and self.node.route is not None and not members.old_voters
-        commands_wait = self._terms.is_paused or lacks_old_code
+        # A member that went back starts from its paused snapshot, although the service may have resumed since.
+        commands_wait = (self._terms.is_paused and bool(members.new)) or lacks_old_code
         if commands_wait and not self._has_logged_wait:
             version = max(code.version for code in members.codes.values())
             log.warning("commands wait until every member runs version %d, or is removed", version)
@@ -226,6 +231,8 @@ class ServicePolicy(RawPolicy):
     def _take(self, step: PauseStep, members: ConnectedCodes, leading: LeaderView) -> None:
         if step is not self._last_step:
             log.info("the leader will %s", step.value)
+            if step is PauseStep.RESUME and members.new and not self._clock.remaining_ms:
+                log.warning(PAUSE_TIMED_OUT)
         self._last_step = step
         self._last_step_at = self.node.ticks.now
         match step:
