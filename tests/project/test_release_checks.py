@@ -126,6 +126,15 @@ def test_a_skip_that_another_piece_makes_up_for_is_a_pass(repository):
     assert repeated(repository) == {"a"}
 
 
+def test_only_another_python_may_lack_cpythons_tests(repository):
+    source = "import pytest\ndef test_a(): pass\ndef test_b(): pytest.importorskip('test.absent')"
+    command, version = f"{PYTEST} tests/test_lookalikes.py", platform.python_version().rpartition(".")[0]
+    other = piece("other", command.replace('"$PYTHON"', sys.executable), python=version)
+    prepare(repository, piece("own", command), other, test_lookalikes=source)
+    check(repository.folder, PATH=os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"])))
+    assert blocking(repository) == {"own": "incomplete"}
+
+
 @pytest.mark.parametrize("variable", ["PYTEST_ADDOPTS", "PYTEST_ARGS"])
 def test_the_environment_cannot_deselect_a_failing_test(repository, variable):
     source = "def test_good(): pass\ndef test_bad(): assert False"

@@ -35,10 +35,11 @@ EXPECTED_SKIPS = re.compile(
     r"test_newer_syntax\.py.*: needs Python 3\."  # `newest` runs them
     r"|: only in the long form"  # CI or `make nightly` runs them
     r"|: RangeStream needs etcd 3\.7"  # a comparison with a release that Debian lacks
-    r"|test_cpython_protocols\.py"  # conda-forge's Python lacks CPython's tests; `slow` still demands them
     r"|: no seed is pinned"
     r"|: each version of Python has its own bytecode"  # `test` runs it on 3.11
 )
+NEEDS_CPYTHONS_TESTS = re.compile(r"test_(cpython_protocols|cpython_locks|lookalikes)\.py")
+"""Files that a piece with another Python may skip, because conda-forge's builds lack CPython's own tests."""
 
 Report = Callable[[Piece, Result, str], None]
 """Gets a piece when it begins and ends, its result so far, and what the user should know if it has not passed."""
@@ -95,7 +96,10 @@ class Job:
         if status != 0:
             outcome = Outcome.INCOMPLETE if status == self.piece.incomplete_status else Outcome.FAILED
             return outcome, "\n".join(line[:300] for line in output.splitlines()[-TAIL_LINES:])
-        if skips := [each for each in SKIPPED.findall(output) if not EXPECTED_SKIPS.search(each)]:
+        skips = [each for each in SKIPPED.findall(output) if not EXPECTED_SKIPS.search(each)]
+        if self.piece.python:
+            skips = [each for each in skips if not NEEDS_CPYTHONS_TESTS.search(each)]
+        if skips:
             return Outcome.INCOMPLETE, "\n".join(f"skipped: {each}" for each in skips)
         return Outcome.PASSED, ""
 
