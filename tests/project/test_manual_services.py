@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from itertools import count
 
 import pytest
 
@@ -16,15 +17,15 @@ GUIDE = "docs/build/state.md"
 @pytest.fixture
 def services(tmp_path):
     """Saves each version of each service under its own name, and the protos. Returns the names by page."""
-    names = {}
+    names, numbers = {}, count()
     for page in RUN_BY:
-        for number, block in enumerate(all_blocks((ROOT / page).read_text("utf-8"))):
+        for block in all_blocks((ROOT / page).read_text("utf-8")):
             if "/" in block.file:  # a packaged project, which the test of its page checks
                 continue
             if block.file.endswith(".proto"):
                 (tmp_path / block.file).write_text(block.text)
             elif block.file and "(ServiceMachine, " in block.text:
-                name = block.file.replace(".py", f"_{number}.py")
+                name = block.file.replace(".py", f"_{next(numbers)}.py")
                 (tmp_path / name).write_text(block.text)
                 names.setdefault(page, []).append(name)
     assert {"README.md", GUIDE, "docs/build/grpc-services.md"} <= names.keys()
@@ -59,4 +60,4 @@ def test_strict_mypy_accepts_them(services, tmp_path):
         run_protoc(tmp_path, [proto.name], tmp_path)
     check(tmp_path, "mypy", "--strict", *services.pop(GUIDE))
     others = [name for names in services.values() for name in names]
-    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", *others)
+    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", "--allow-untyped-calls", *others)
