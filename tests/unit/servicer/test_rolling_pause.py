@@ -82,7 +82,12 @@ class Members(list):
         await until(lambda: tuple(map(phase, self)) == phases)
 
     async def overview(self):
-        return await self[0].call("Admin/Overview")
+        """Waits until the first member can ask all others. It redials a restarted one only after a back-off."""
+        while True:
+            overview = await self[0].call("Admin/Overview")
+            if not any(each.error for each in overview.servers):
+                return overview
+            await asyncio.sleep(0.01)
 
 
 @asynccontextmanager
