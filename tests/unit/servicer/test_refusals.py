@@ -53,7 +53,7 @@ def test_a_servicer_whose_service_has_no_descriptor_is_told_of_proto_plus(monkey
 
 @pytest.mark.parametrize(
     ("messages", "error", "word"),
-    [("import labels_pb2", ModuleNotFoundError, "labels_pb2"), (None, TypeError, "first import")],
+    [("import absent_pb2", ModuleNotFoundError, "absent_pb2"), (None, TypeError, "first import")],
 )
 def test_only_the_absence_of_the_services_own_module_is_passed_over(
     tmp_path, monkeypatch, messages, error, word
