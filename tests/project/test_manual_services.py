@@ -60,4 +60,4 @@ def test_strict_mypy_accepts_them(services, tmp_path):
         run_protoc(tmp_path, [proto.name], tmp_path)
     check(tmp_path, "mypy", "--strict", *services.pop(GUIDE))
     others = [name for names in services.values() for name in names]
-    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", "--allow-untyped-calls", *others)
+    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", *others)
