@@ -15,7 +15,7 @@ SMALL = {"log-segment-bytes": 64 << 10}
 def servers(
     folder: Path, size: int = 1, machine: str | None = None, options: dict[str, int] | None = None
 ) -> Iterator[LocalCluster]:
-    """Runs a cluster whose data is kept without its logs. Its servers are killed at the end."""
+    """Runs a cluster, and kills its servers at the end. Keeps their data directories, but not their output."""
     with LocalCluster(size, directory=folder, machine=machine, options=SMALL | (options or {})) as cluster:
         cluster.start()
         yield cluster

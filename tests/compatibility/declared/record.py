@@ -24,7 +24,7 @@ PAUSE_TIMEOUT_MS = 3_600_000
 
 
 def record_declared(folder: Path) -> None:
-    """Writes the data of one server: of version 1 after a crash and after a stop, and of version 2 after a crash."""
+    """Records one server three times: version 1 after a crash and after a stop, and version 2 after a crash."""
     with tempfile.TemporaryDirectory() as name:
         data = Path(name)
         with servers(data / "version-1", machine=VERSION_1) as cluster:
