@@ -11,7 +11,7 @@ from paxos_rsm.core.replica.kinds.policies import ServicePhase
 from paxos_rsm.errors import ConfigError, MachineFailed, Unavailable
 from paxos_rsm.grpcio import ServiceChannel, ServiceMachine
 from paxos_rsm.servicer.messages.calls import STARTING
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.stage import Stage, _config, joining, simulated, staged, staged_cluster, until
 from tests.support.tallies import Tally
 from tests.support.till import ADD, GET, Entry, Till, call_of, outcome, stubs
@@ -172,6 +172,19 @@ async def test_a_stopping_member_refuses_the_commands_that_wait():
         await asyncio.sleep(1)
         await members[1].server.stop()
         assert (await waiting).startswith("UNAVAILABLE: not executed")
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_a_blocked_member_names_the_cause_on_etcds_api(is_restarted):
+    """`endpoint health` prints the error of this call."""
+    async with paused_cluster(pause_timeout_ms=3000) as members:
+        assert await call(members[0], ADD, 1) == 7
+        await members.reach(SERVING, SERVING, BLOCKED)
+        if is_restarted:
+            await members.deploy(2, NEW)
+            await members.reach(SERVING, SERVING, BLOCKED)
+        code, message = await members[2].refused("Cluster/MemberList linearizable: true")
+        assert (code, "code_version" in message) == (StatusCode.UNAVAILABLE, True)
 
 
 async def test_after_the_timeout_a_blocked_member_votes_and_sends_its_callers_away():
