@@ -86,6 +86,8 @@ def test_health_version_and_metrics_look_like_etcds(servers):
         # Tools such as Patroni parse these versions.
         assert tuple(map(int, versions["etcdserver"].split("."))) >= (3, 4)
         assert tuple(map(int, versions["etcdcluster"].split("."))) >= (3, 4)
+        # The leader of a new cluster sets the quota after the servers have become healthy.
+        eventually(lambda server=server: "etcd_server_quota_backend_bytes" in server.metrics(), "quota")
         samples = server.metrics()
         assert {name: set(samples[name][0][0]) for name in ETCD_SERIES} == ETCD_SERIES
 

@@ -101,6 +101,7 @@ def test_etcds_metrics_can_be_queried_and_alerts_fire_when_the_leader_dies(clust
         lambda: prometheus.values(f"sum(etcd_server_has_leader{ETCD_JOB})") == [3],
         "three servers with a leader",
     )
+    eventually(lambda: prometheus.values(f"count(etcd_server_quota_backend_bytes{ETCD_JOB})") == [3], "quota")
 
     with Calls(cluster["n1"].endpoint) as calls:
 
