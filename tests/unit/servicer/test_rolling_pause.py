@@ -82,10 +82,11 @@ class Members(list):
         await until(lambda: tuple(map(phase, self)) == phases)
 
     async def overview(self):
-        """Waits until the first member can ask all others. It redials a restarted one only after a back-off."""
+        """Waits until all members hear each other. They redial a restarted one only after a back-off."""
         while True:
             overview = await self[0].call("Admin/Overview")
-            if not any(each.error for each in overview.servers):
+            links = [member.connected for each in overview.servers for member in each.status.members]
+            if all(links) and not any(each.error for each in overview.servers):
                 return overview
             await asyncio.sleep(0.01)
 
