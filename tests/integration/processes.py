@@ -28,7 +28,7 @@ def check_one_sentence(ended):
     sentences = re.findall(r"^Error: .*$", ended.stderr, re.MULTILINE)
     assert len(sentences) == 1, ended.stderr
     sentence = ended.sentence
-    assert "bug" not in sentence, sentence
+    assert not re.search(r"\bbug\b", sentence), sentence  # a folder's random name may contain these letters
     assert len(sentence.split()) >= 5, sentence
     return sentence
 
