@@ -3,7 +3,7 @@
 import asyncio
 import json
 import subprocess
-import sys
+import sysconfig
 import tempfile
 import threading
 from dataclasses import dataclass
@@ -35,6 +35,7 @@ message Loaf { string name = 1; int32 count = 2; }
 """
 DIRECT = [("grpc.enable_http_proxy", 0)]
 TIMEOUT_S = 60
+COMMAND = Path(sysconfig.get_path("scripts"), "paxos-rsm")
 STATE = {
     "shelf": {
         "rye": {"$": "Bread", "price": {"$": "Decimal", "value": "2.50"}, "ordered": 3},
@@ -176,7 +177,7 @@ def use_service(port: int, closed_port: int) -> None:
 
 def use_commands(port: int, backup: Path) -> None:
     def printed(*arguments: str) -> bytes:
-        command = sys.executable, "-m", "paxos_rsm.cli", "--endpoints", f"127.0.0.1:{port}", *arguments
+        command = COMMAND, "--endpoints", f"127.0.0.1:{port}", *arguments
         return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
 
     assert json.loads(printed("state"))["state"] == STATE
