@@ -56,7 +56,7 @@ M = TypeVar("M", bound=Message)
 BUG = "internal server error; see the server log"
 """Message to the client after an unexpected error."""
 
-log = logging.getLogger("paxos_rsm.services.rpc")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 def parse(message_type: type[M], data: bytes) -> M:

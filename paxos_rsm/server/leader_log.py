@@ -5,7 +5,7 @@ import logging
 from paxos_rsm.api.admin.admin_service import leader_of
 from paxos_rsm.core.replica.handle import ReplicaHandle
 
-log = logging.getLogger("paxos_rsm.server.app")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 class LeaderLog:

@@ -11,7 +11,7 @@ from paxos_rsm.core.paxos.types import Batch
 from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.core.transport.handshake import shown
 
-log = logging.getLogger("paxos_rsm.api.differences")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 POLL_S = 0.5
 METHODS_MAX = 8

@@ -32,7 +32,7 @@ SERVING: Status = pb.HealthCheckResponse.SERVING
 NOT_SERVING: Status = pb.HealthCheckResponse.NOT_SERVING
 SERVICE_UNKNOWN: Status = pb.HealthCheckResponse.SERVICE_UNKNOWN
 
-log = logging.getLogger("paxos_rsm.services.health")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 class HealthService:

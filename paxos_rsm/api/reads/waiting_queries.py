@@ -21,7 +21,7 @@ from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.failures import guarded
 
-log = logging.getLogger("paxos_rsm.services.waiting_queries")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 _DUE = object()
 """The part of a query that runs again even without a change."""

@@ -39,7 +39,7 @@ COMMAND_OVERHEAD_BYTES = 6
 FRAME_HEAD_BYTES = 64
 """Maximum size of a frame without its commands."""
 
-log = logging.getLogger("paxos_rsm.services.own_sessions")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 class Waiter(Protocol):

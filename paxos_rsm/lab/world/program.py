@@ -44,7 +44,7 @@ SEGMENT_BYTES = 1 << 20
 CHATTER = (
     "paxos_rsm.core.transport",
     "paxos_rsm.client",
-    "paxos_rsm.core.replica.roster",
+    "paxos_rsm.core.replica.members.roster",
     "paxos_rsm.etcd.housekeeping",
 )
 """Loggers whose INFO messages add nothing to a timeline."""

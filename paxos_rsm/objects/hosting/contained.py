@@ -56,7 +56,7 @@ INTERRUPT_AGAIN_S = 0.1
 """Seconds after which a query that has caught its interruption is interrupted again."""
 DECODE_OUTCOMES = msgspec.msgpack.Decoder(list[Ran]).decode
 
-log = logging.getLogger("paxos_rsm.server.objects.contained")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 class FailedStart(NamedTuple):

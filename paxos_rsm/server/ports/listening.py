@@ -24,7 +24,7 @@ from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.socket_end import Fallback
 from paxos_rsm.wire.tls_listener import PortTls
 
-log = logging.getLogger("paxos_rsm.server.listening")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 MIB = 1024 * 1024
 

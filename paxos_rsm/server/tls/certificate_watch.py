@@ -17,7 +17,7 @@ from paxos_rsm.server.tls.contexts import expanded_path, has_grpcio_tls
 from paxos_rsm.util.addresses import is_secure, socket_path
 from paxos_rsm.util.tls.tls import Tls, covers, grpcio_files, names_of, own_certificate, revocation_lists
 
-log = logging.getLogger("paxos_rsm.server.tls_setup")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 DAY_S = 86_400
 WARN_DAYS = (30, 7, 0)

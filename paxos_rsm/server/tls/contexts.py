@@ -19,7 +19,7 @@ from paxos_rsm.util.os.home import with_home
 from paxos_rsm.util.tls.tls import Tls, covers, grpcio_files
 from paxos_rsm.wire.tls_listener import PortTls
 
-log = logging.getLogger("paxos_rsm.server.tls_setup")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 AUTO_DIRECTORY = "auto-tls"
 """In the data directory: the certificates of --auto-tls and --peer-auto-tls."""

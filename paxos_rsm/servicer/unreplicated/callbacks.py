@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from threading import Lock
 from typing import TypeAlias
 
-log = logging.getLogger("paxos_rsm.servicer.unreplicated")
+log = logging.getLogger(__name__)
 
 Callback: TypeAlias = Callable[[], object]
 

@@ -17,7 +17,7 @@ from paxos_rsm.servicer.unreplicated.link import CallLink
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.wire.codes import StatusCode
 
-log = logging.getLogger("paxos_rsm.servicer.unreplicated")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 def run_unreplicated(

@@ -19,7 +19,7 @@ from paxos_rsm.errors import StorageError
 from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.tasks import start_task
 
-log = logging.getLogger("paxos_rsm.core.replica.file_watch")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S = 1.0
 """Seconds between two checks of the files."""

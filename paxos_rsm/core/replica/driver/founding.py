@@ -23,7 +23,7 @@ from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.failures import describe_failure
 from paxos_rsm.machines.slices import preloaded
 
-log = logging.getLogger("paxos_rsm.core.replica.founding")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 Defer: TypeAlias = Callable[[Callable[[], None]], None]
 """Takes the call of the machine's ``restore``, to run it later on another thread. That call reads no file."""

@@ -14,7 +14,7 @@ from paxos_rsm.core.transport.handshake import how_to_replace
 from paxos_rsm.errors import RefusedByCluster
 from paxos_rsm.util.structs import mutable, record
 
-log = logging.getLogger("paxos_rsm.core.replica.roster")  # operators filter by this name
+log = logging.getLogger(__name__)
 
 
 @record
