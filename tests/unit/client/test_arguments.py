@@ -429,10 +429,27 @@ async def test_a_swap_keeps_changes_or_drops_the_lease(kv):
             (None, "1", {"lease": first}, first.id),
             ("1", "2", {"ignore_lease": True}, first.id),
             ("2", "3", {"lease": second}, second.id),
-            ("3", "4", {}, 0),
+            ("3", "4", {"lease": 0}, 0),
+            ("4", "5", {}, 0),
         ):
             assert await kv.compare_and_swap("k", expected, new, **options)
             assert (await kv.get("k")).lease == lease
+
+
+@simulated
+@pytest.mark.parametrize("value", ["claimed", ""])
+async def test_a_swap_of_an_expiring_key_needs_a_choice(kv, value):
+    app = kv.namespace("app/")
+    await app.put("k", value, ttl_s=60)
+    before = await app.get("k")
+    with pytest.raises(InvalidArgument, match="ignore_lease=True"):
+        await app.compare_and_swap("k", value, "running")
+
+    # A swap that would not write needs no choice.
+    assert not await app.compare_and_swap("k", "other", "running")
+    assert not await app.compare_and_swap("k", None, "running")
+    assert not await app.compare_and_swap("missing", value, "running")
+    assert (await app.get("k")).revision == before.revision
 
 
 @simulated
