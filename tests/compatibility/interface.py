@@ -1,7 +1,11 @@
-"""Lists the public interface of the package, one line for each thing that a user's program may use.
+"""Lists what the manual promises, one line for each thing that a user's program may use.
 
-If a release has a line that a later version lacks, programs may break. There is one exception, which :func:`broken`
-knows: a function may accept more arguments than before.
+Python names come from the API reference, and from the exports that another page names. The manual's references of
+commands and settings are generated from the definitions that are listed here. All messages are listed, because stored
+data and the peers of the previous release need those that the manual omits.
+
+If the previous release has a line that this version lacks, programs may break. There is one exception, which
+:func:`broken` knows: a function may accept more arguments than before.
 """
 
 import inspect
@@ -27,21 +31,15 @@ from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
 from paxos_rsm.etcd.services import ANY_MACHINE, STORE_ONLY
 from paxos_rsm.rpc.services import names_of
 
-__all__ = ["broken", "interface"]
+__all__ = ["broken", "interface", "promised"]
 
-DOCUMENTED = [
-    path
-    for page in sorted(Path(__file__).parents[2].glob("docs/reference/python/*.md"))
-    for path in re.findall(r"^::: (\S+)", page.read_text(encoding="utf-8"), re.MULTILINE)
-]
+ROOT = Path(__file__).parents[2]
+REFERENCE = "".join(page.read_text("utf-8") for page in sorted(ROOT.glob("docs/reference/python/*.md")))
+DOCUMENTED = re.findall(r"^::: (\S+)", REFERENCE, re.MULTILINE)
 """The names in the API reference."""
+WITHOUT_MEMBERS = re.findall(r"^::: (\S+)\n +options:\n +members: false", REFERENCE, re.MULTILINE)
+"""The classes whose entries show neither members nor parameters."""
 MODULES = sorted({path.rpartition(".")[0] for path in DOCUMENTED})
-
-LATER_EXPORTS = {
-    f"paxos_rsm.{name}"
-    for name in ("Position", "SimpleMachine", "SimpleTimedMachine", "SimpleVersionedMachine")
-}
-"""A name's members are recorded under its first path. Releases have recorded these under their longer paths."""
 
 CAUGHT_BY = {TimeoutError, ConnectionError, OSError, ValueError, TypeError, RuntimeError, LookupError}
 """Python's exceptions with which programs may catch ours."""
@@ -51,8 +49,27 @@ Field = descriptor_pb2.FieldDescriptorProto
 
 def interface(without: str | None = None) -> list[str]:
     """Returns every line of this version. ``without`` names a module to leave out, which is then not imported."""
-    names = python_names(without)
-    return [*names, *commands(cli, "paxos-rsm"), *exit_codes(), *settings(), *messages(), *routes()]
+    return [*python_names(public_paths(without)), *other_lines(PREFIXES)]
+
+
+def promised() -> list[str]:
+    """Returns the lines that today's manual shows, and the messages. A release records them."""
+    words = words_of_manual()
+    paths = [path for path in public_paths(None) if path.rpartition(".")[2] in words]
+    prefixes = [prefix for prefix in PREFIXES if prefix.removeprefix("/") in words]
+    lines = dict.fromkeys([*python_names(paths), *other_lines(prefixes)])
+    return [line for line in lines if not line.startswith(MADE_BY_CLIENTS) and OF_ENUMS not in line]
+
+
+def words_of_manual() -> set[str]:
+    """Returns the words of the pages and examples for users."""
+    files = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/*.py")]
+    for_users = [file for file in files if file.parent.name not in ("internals", "adr")]
+    return {word for file in for_users for word in re.findall(r"\w+", file.read_text("utf-8"))}
+
+
+def other_lines(prefixes: Iterable[str]) -> list[str]:
+    return [*commands(cli, "paxos-rsm"), *exit_codes(), *settings(), *messages(), *routes(prefixes)]
 
 
 MADE_BY_CLIENTS = tuple(
@@ -78,20 +95,16 @@ MADE_BY_CLIENTS = tuple(
 """Constructors with private parameters. Programs use methods such as ``client.lock(...)``."""
 OF_ENUMS = "(value, names=..., *, module=..., "
 """Parameters of the constructor of an enum. They are those of the interpreter, and differ between its versions."""
-RESERVED = ("message paxos_rsm.v1.Accepted: bool can_wait = 3",)
-"""Optional hints between servers that are now ignored. Their field numbers are reserved."""
 
 
 def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
     """Returns the lines of ``then`` that programs cannot rely on any more."""
-    kept = {*now, *RESERVED}
+    kept = set(now)
     signatures = {name: rest for name, bracket, rest in (line.partition("(") for line in kept) if bracket}
     return [
         line
         for line in then
         if line not in kept
-        and not line.startswith(MADE_BY_CLIENTS)
-        and OF_ENUMS not in line
         and not takes_the_same(line.partition("(")[2], signatures.get(line.partition("(")[0]))
     ]
 
@@ -99,14 +112,16 @@ def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
 # ---- Python ------------------------------------------------------------------------------------------------
 
 
-def python_names(without: str | None) -> Iterator[str]:
+def python_names(paths: Iterable[str]) -> Iterator[str]:
     """Yields modules and classes with their members and bases, and the parameters of everything that can be called."""
     homes: dict[int, str] = {}
-    for path in public_paths(without):
+    for path in paths:
         value = pkgutil.resolve_name(path)
         home = homes.setdefault(id(value), path) if callable(value) else path
         if home != path:
             yield f"{path} is {home}"
+        elif path in WITHOUT_MEMBERS:
+            yield f"class {path}"
         elif inspect.isclass(value):
             yield from class_members(path, value)
         elif ".pytest_plugin." in path or get_origin(value):  # programs call neither fixtures nor annotations
@@ -116,13 +131,16 @@ def python_names(without: str | None) -> Iterator[str]:
 
 
 def public_paths(without: str | None) -> list[str]:
-    """Returns the documented names, the exports of their modules, and their short forms in ``paxos_rsm``."""
+    """Returns the documented names, the exports of their modules, and their short forms in ``paxos_rsm``.
+
+    The members of a class are listed under its first path, which is the documented one.
+    """
     documented = [path for path in DOCUMENTED if path.rpartition(".")[0] != without]
     modules = [each for each in MODULES if each != without]
     exported = [f"{each}.{name}" for each in modules for name in getattr(import_module(each), "__all__", ())]
     names = [path.rpartition(".")[2] for path in documented]
     short = [f"paxos_rsm.{name}" for name in names if callable(getattr(paxos_rsm, name, None))]
-    return sorted(dict.fromkeys([*exported, *documented, *short]), key=LATER_EXPORTS.__contains__)
+    return list(dict.fromkeys([*documented, *exported, *short]))
 
 
 def class_members(path: str, value: type) -> Iterator[str]:
@@ -272,10 +290,10 @@ def enumerations(path: str, found: Iterable[descriptor_pb2.EnumDescriptorProto])
         yield from (f"enum {path}.{each.name}: {value.name} = {value.number}" for value in each.value)
 
 
-def routes() -> Iterator[str]:
+def routes(prefixes: Iterable[str]) -> Iterator[str]:
     """Yields the names of the services for etcd's clients, and the paths of the JSON API."""
     for ours, etcds in map(names_of, ANY_MACHINE + STORE_ONLY):
         yield f"service {etcds} is {ours}"
-    for prefix in PREFIXES:
+    for prefix in prefixes:
         for path, method in ROUTES.items():
             yield f"POST {prefix}/{path} is paxos_rsm.v1.{method.replace('/', '.')}"
