@@ -15,6 +15,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from tests.compatibility import COMMIT, VERSION
 from tests.integration.deployment.namespaces import SUBNET
 from tests.integration.services.bank import CLASS, release
 from tests.integration.waiting import eventually
@@ -40,8 +41,6 @@ from tests.manual import ROOT, blocks
 
 pytestmark = pytest.mark.timeout(1800)
 
-BEFORE_RESTART = "0.11.0", "3410750d"
-"""The last release without `install.sh --restart` and without PaxosClusterDown, and its commit."""
 PROMETHEUS = "curl -sS http://127.0.0.1:9090/api/v1"
 QUERY = "promtool query instant http://127.0.0.1:9090"
 DATA = "/var/lib/paxos-rsm"
@@ -209,14 +208,16 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
 
 def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(admin, tmp_path):
     dist = admin.home / "dist"
-    build_release(*BEFORE_RESTART, tmp_path / "older", dist)
+    build_release(VERSION, COMMIT, tmp_path / "older", dist)
     admin.deploy_the_store()
     shutil.rmtree(dist)
     build(ROOT, dist)
     renumber(*dist.iterdir(), "99.0")
     admin.type(blocks(PAGE)[0].text)
     (upgrade,) = (block.text for block in blocks(UPGRADES))
-    assert "PaxosClusterDown" not in admin.type(f"{PROMETHEUS}/rules")
+    admin.type("sed -i s/PaxosClusterDown/EarlierAlert/ /etc/prometheus/paxos/alerts.yml")
+    admin.type("systemctl restart prometheus")
+    admin.wait_for(f"{PROMETHEUS}/rules", "EarlierAlert")
 
     # A refusal stops no server.
     before = admin.units("MainPID")

@@ -16,8 +16,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from paxos_rsm.lab.local.errors import FaultUnavailable
+from tests.compatibility import COMMIT, VERSION
 from tests.integration.deployment.units import skip_without_units
-from tests.integration.services.bank import CLASS, OWN_DUMP, release
+from tests.integration.services.bank import CLASS, release
 from tests.interop.computers import HOME, Computers
 from tests.interop.deployment_pages import (
     CLUSTERS_PAGE,
@@ -40,8 +41,6 @@ from tests.interop.deployment_pages import (
 from tests.interop.programs import Unavailable, command, wheels
 from tests.manual import ROOT, blocks
 
-BEFORE_NAMES = "0.10.0", "35da4167"
-"""The last release without named clusters, and its commit."""
 FIREWALL = """nft -f - <<END
 table inet page {{
     chain input {{
@@ -419,7 +418,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
 
 
 @pytest.mark.timeout(1800)
-def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers, tmp_path, tell):
+def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(computers, tmp_path, tell):
     def servers_of_the_service():
         return [(each.services["paxos-rsm"].process.pid, each.type(FILES_OF_THE_SERVICE)) for each in servers]
 
@@ -444,15 +443,14 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
         try:
             assert caller.stdout.readline() == "1\n"
 
-            # Three mistakes: no name, the ports of the service, and its release.
+            # Two mistakes: no name, and the ports of the service.
             machines = set_up.partition(" --")[0]
-            for flags, wheel, words in (
-                ("--to unnamed", "dist/*.whl", "--cluster NAME"),
-                ("--to same-ports --cluster keys", "dist/*.whl", "has the port"),
-                ("--to old --cluster keys --client-port 2479", "paxos_rsm-*.whl", "needs a release"),
+            for flags, words in (
+                ("--to unnamed", "--cluster NAME"),
+                ("--to same-ports --cluster keys", "has the port"),
             ):
                 reader.type(f"{machines} {flags}")
-                assert words in reader.type(f"sh {flags.split()[1]}/db1/install.sh db1 {wheel}", 1)
+                assert words in reader.type(f"sh {flags.split()[1]}/db1/install.sh db1 dist/*.whl", 1)
 
             for step in (set_up, install, users, monitoring):
                 reader.type(step)
@@ -466,7 +464,7 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
             reader.type(upgrade)
             versions = "for host in $SERVERS; do ssh $host {} --version; done"
             assert reader.type(versions.format("paxos-rsm-keys")) == "paxos-rsm 99.0\n" * 3
-            assert reader.type(versions.format("paxos-rsm")) == f"paxos-rsm {BEFORE_NAMES[0]}\n" * 3
+            assert reader.type(versions.format("paxos-rsm")) == f"paxos-rsm {VERSION}\n" * 3
 
             # The runbook replaces a member, with the names changed.
             reader.wait_for("paxos-rsm-keys doctor", "Everything is well")
@@ -499,10 +497,10 @@ def test_a_named_cluster_leaves_the_service_of_an_older_release_alone(computers,
 
 
 def deploy_an_older_service(reader, folder):
-    """Follows the guide of a service with the last release that has no named clusters. Returns the guide's step 1."""
-    build_release(*BEFORE_NAMES, folder / "older", reader.fourth.path(f"{HOME}/dist"))
+    """Follows the guide of a service with the previous release. Returns the guide's step 1."""
+    build_release(VERSION, COMMIT, folder / "older", reader.fourth.path(f"{HOME}/dist"))
     declared, make_wheel, *steps, _, _, _, _ = (each.text for each in blocks(SERVICE_PAGE))
-    release(project := folder / "bank", OWN_DUMP)
+    release(project := folder / "bank")
     (project / "pyproject.toml").write_text(declared)
     subprocess.run(make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True)
     shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
