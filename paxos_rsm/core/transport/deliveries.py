@@ -4,7 +4,7 @@ A stream loses nothing, and each frame of the peer says how many of our frames i
 then written, and then has arrived. The receiver may still drop it, or its answer may get lost. Therefore it may be
 repeated after a pause, which doubles with each repetition.
 
-Side streams and older peers confirm nothing. There the pause starts when the message leaves the queue.
+Side streams confirm nothing. There the pause starts when the message leaves the queue.
 """
 
 import math
@@ -32,8 +32,6 @@ class Deliveries:
 
     def __init__(self) -> None:
         self.written_frames = 1
-        self.are_confirmed = False
-        """Whether the peer is new enough to confirm frames."""
         self.sent_slot = 0
         """The slot of the last Accept that has left the queue."""
         self._by_key: dict[Hashable, _Delivery] = {}
@@ -74,7 +72,6 @@ class Deliveries:
     def confirm(self, received_frames: int, now: float) -> float:
         """Takes the peer's count of our frames, or 0 if there is none. Returns the age of the oldest other frame."""
         self._now, through = now, received_frames or math.inf
-        self.are_confirmed |= received_frames > 0
         while self._unconfirmed and self._unconfirmed[0][0] <= through:
             _, delivery = self._unconfirmed.popleft()
             delivery.repeat_at = now + delivery.pause_s

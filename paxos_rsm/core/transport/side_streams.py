@@ -97,7 +97,7 @@ class SideStreams:
         """Opens one side stream and uses it until it is idle. After a failure, waits to delay the next attempt."""
         channel = self._new_channel()
         try:
-            # An older release answers UNIMPLEMENTED. The main stream then sends everything.
+            # If the side stream fails, the main stream sends everything.
             with contextlib.suppress(RpcError, TimeoutError):
                 call = await channel.stream(SIDE_STREAM_METHOD)
                 call.set_limits(wire_limits(self._options, rtt_ms))

@@ -7,7 +7,7 @@ from paxos_rsm.core.paxos.quorum import QuorumSizes
 
 
 def votes_needed(statuses: Sequence[Any], voters: int, *, has_leader: bool) -> int:
-    """Returns how many voters a write needs. Earlier releases report no quorums, so a majority is assumed."""
+    """Returns how many voters a write needs. A forming cluster reports no quorums, and needs a majority."""
     quorum = QuorumSizes.majority(voters)
     if reporting := [each for each in statuses if each.phase2_quorum]:
         newest = max(reporting, key=lambda each: each.decided_slot)

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.server.monitoring.problems import differences
+from paxos_rsm.server.monitoring.problems.comparison import differences
 from paxos_rsm.servicer.machine import loss_check
 from paxos_rsm.servicer.machine.service_machine import local_state_of
 from tests.support import shelves

@@ -1,6 +1,6 @@
 """Fills the log of a quiet cluster up to the next digest, so that the servers compare the effects of the last commands.
 
-The padding consists of empty frames, which every release applies without effect. Only commands and timers cause it, so
+The padding consists of empty frames, which have no effect. Only commands and timers cause it, so
 an idle cluster stays idle.
 """
 
@@ -9,12 +9,11 @@ from paxos_rsm.core.paxos.types import Route, Slot
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 
 DELAY_COMPARISONS = 5
-"""Comparisons for which a change may wait for its digest. A follower waits twice as long, and then pads the log in
-place of a leader of an earlier release."""
+"""Comparisons for which a change may wait for its digest."""
 
 
 class Padding:
-    """Proposes empty frames in a quiet cluster, until the log reaches the next slot with a state digest.
+    """Lets the leader of a quiet cluster propose empty frames, until the log reaches the next slot with a digest.
 
     Digests are taken only every ``digest_slots`` slots, so the last changes would otherwise not be compared.
     """
@@ -39,10 +38,10 @@ class Padding:
     def is_due(self, applied_slot: Slot) -> bool:
         """Whether a change has waited too long for its digest, and there is a member to compare it with."""
         node = self._node
-        if applied_slot >= self._digest_slot or node.route is None or node.configuration is None:
+        if applied_slot >= self._digest_slot or not node.leadership or node.configuration is None:
             return False
-        delay_ticks = self._delay_ticks * (1 if node.leadership else 2)
-        return node.ticks.now - self._changed_at >= delay_ticks and len(node.configuration.everybody) > 1
+        has_waited = node.ticks.now - self._changed_at >= self._delay_ticks
+        return has_waited and len(node.configuration.everybody) > 1
 
     def tick(self, applied_slot: Slot) -> list[bytes]:
         """Returns an empty frame to propose if padding is due.

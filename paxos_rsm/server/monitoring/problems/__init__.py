@@ -19,7 +19,6 @@ the module of its subject, with its limits and remedies:
 
 from paxos_rsm.server.monitoring.problems.alerts import CRITICAL, REMEDIES
 from paxos_rsm.server.monitoring.problems.clocks import CLOCKS_S
-from paxos_rsm.server.monitoring.problems.comparison import differences
 from paxos_rsm.server.monitoring.problems.diagnosis import problems_of, with_own_hints
 from paxos_rsm.server.monitoring.problems.one_server import DISK_FREE_BYTES
 from paxos_rsm.server.monitoring.problems.remedies import RENEW
@@ -32,7 +31,6 @@ __all__ = [
     "OUT_OF_DATE",
     "REMEDIES",
     "RENEW",
-    "differences",
     "problems_of",
     "with_own_hints",
 ]

@@ -37,8 +37,7 @@ def full_store(answering: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
     limited = [server for server in answering if server.quota_bytes]
     if not limited:
         return
-    # Earlier releases report no old versions, so a tie goes to a server that does.
-    fullest = max(limited, key=lambda server: (_used_share(server), server.old_bytes))
+    fullest = max(limited, key=_used_share)
     used = _used_share(fullest)
     if _discards_history(fullest):
         used -= fullest.old_bytes / fullest.quota_bytes

@@ -112,15 +112,13 @@ def test_ending_the_pauses_frees_only_the_messages_that_have_arrived():
     assert stream.send(accept(5), accept(6)) == [accept(5)]
 
 
-@pytest.mark.parametrize("peer_is_old", [True, False])
-def test_discarding_spares_other_kinds_and_what_an_old_peer_has_partly_received(peer_is_old):
+def test_discarding_cancels_a_partly_sent_message_and_spares_other_kinds():
     stream, forward = Stream(), Forward((DATA,))
     for message in (accept(5), accept(6), forward):
         stream.outbox.put(pack(message))
     stream.write_frame()
-    stream.deliveries.confirm(0 if peer_is_old else 1, 0)
     decode_frame(stream.outbox.discard([Accept]), stream.assembler)
-    assert stream.send(chunk(6)) == [accept(5)] * peer_is_old + [forward, chunk(6)]
+    assert stream.send(chunk(6)) == [forward, chunk(6)]
 
 
 def test_the_delay_is_the_age_of_the_oldest_unconfirmed_frame():

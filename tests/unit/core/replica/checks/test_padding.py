@@ -6,8 +6,6 @@ Digests are taken every 16 slots, so the leader pads the log up to the next such
 attaches a client, whose ``submit`` takes a sequence number and commands.
 """
 
-import pytest
-
 from paxos_rsm.core.replica.checks.comparison import StateVerdict
 from paxos_rsm.machines.base import Timeout
 from tests.unit.core.replica.harness import Notices, Servers
@@ -24,11 +22,8 @@ def applied_slots(servers):
     return {servers[number].machine.applied_slot for number in servers.servers}
 
 
-@pytest.mark.parametrize("has_old_leader", [False, True])
-def test_a_difference_after_a_single_command_is_found(has_old_leader, monkeypatch):
+def test_a_difference_after_a_single_command_is_found():
     servers, client = started()
-    if has_old_leader:
-        monkeypatch.setattr(servers[servers.leader]._padding, "tick", lambda _applied_slot: [])
     wrong = servers.others[0]
     servers.journal(wrong).append(b"never said")
     client.submit(1, b"a")
