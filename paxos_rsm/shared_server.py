@@ -37,6 +37,7 @@ from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError, StorageError
 from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
 from paxos_rsm.server.shared.messages import SOCKET_NAME, as_record, object_in, settings_of
+from paxos_rsm.settings.open_ports import refuse_open_ports
 from paxos_rsm.util import interpreter
 from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.util.logging import STANDARD, fields_text
@@ -87,6 +88,7 @@ class SharedServer:
                 "servers do not run on this system; use a Client with the addresses of other machines"
             )
         config.validate()
+        refuse_open_ports(config)
         for name in _modules_of(config):
             if name == "__main__":
                 raise ConfigError(

@@ -113,11 +113,6 @@ def test_the_log_says_how_each_port_is_secured(authority, caplog):
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        (
-            {"listen_client_urls": ("http://0.0.0.0:2379",)},
-            "INSECURE: everybody who reaches http://0.0.0.0:2379",
-        ),
-        ({"listen_peer_urls": ("http://[::]:2380",)}, "take part in the cluster and change everything"),
         ({"listen_client_urls": ("http://localhost:2379",)}, "--cert-file has no effect"),
         (
             {"listen_peer_urls": ("http://127.0.0.1:2380",)},
@@ -131,17 +126,15 @@ def test_the_log_says_how_each_port_is_secured(authority, caplog):
             {"initial_advertise_peer_urls": ("https://db1.example:2380",)},
             "clients reach this member at https://127.0.0.1:2379, so only from this machine",
         ),
-        ({"peer_trusted_ca_file": ""}, "peers need no certificate"),
     ],
 )
-def test_risky_settings_log_a_warning_and_insecure_silences_the_loudest(authority, caplog, changes, words):
+def test_risky_settings_log_a_warning(authority, caplog, changes, words):
     advertised = {
         "advertise_client_urls": ("https://127.0.0.1:2379",),
         "initial_advertise_peer_urls": ("https://127.0.0.1:2380",),
     }
     config = secure(authority, **advertised | changes)
     assert words in security_log(config, caplog)
-    assert "INSECURE" not in security_log(secure(authority, insecure=True, **advertised | changes), caplog)
 
 
 def test_a_world_readable_key_logs_a_warning(authority, caplog, tmp_path):

@@ -9,6 +9,9 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm.cli.admin.setup_folders import ClusterPlan, write_folders
+from paxos_rsm.config import load_config
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.settings.open_ports import refuse_open_ports
 
 pytestmark = pytest.mark.slow
 
@@ -223,6 +226,52 @@ def test_only_the_marked_settings_are_replaced(machine):
 def test_settings_without_their_mark_are_refused_before_any_change(machine, flags):
     (machine.root / "etc/default/paxos-rsm").write_text("# BEGIN paxos-rsm setup\n")
     assert "needs both lines" in machine.refuse("first", FIRST, *flags, machine.wheel("paxos_rsm"))
+
+
+PLAIN = "LISTEN_CLIENT_URLS=http://db1.example:2379"
+NO_CA = "LISTEN_PEER_URLS=https://0.0.0.0:2380 PEER_TRUSTED_CA_FILE="
+
+
+def append_variables(machine, assignments):
+    """Adds the operator's own settings. Returns the configuration that the server gets."""
+    machine.append("".join(f"PAXOS_RSM_{each}\r\n" for each in assignments.split()))
+    return load_config({}, {}, machine.root / "etc/default/paxos-rsm")
+
+
+@pytest.mark.parametrize(
+    "assignments",
+    [
+        PLAIN,
+        f"{PLAIN} INSECURE=true INSECURE=false",
+        "LISTEN_CLIENT_URLS='https://[::1]:2379,HTTP://[::]:2579'",
+        "LISTEN_HTTP_URLS=http://127.example:2579",
+        "LISTEN_SERVICE_URLS=http://0.0.0.0:2579 SERVICE_TRUSTED_CA_FILE=",
+        "LISTEN_PEER_URLS=http://0.0.0.0:2380,https://0.0.0.0:2380",
+        NO_CA,
+        f"{NO_CA} PEER_AUTO_TLS=true",
+    ],
+)
+def test_settings_that_the_server_would_refuse_leave_the_old_one_running(machine, assignments):
+    with pytest.raises(ConfigError, match="--insecure"):
+        refuse_open_ports(append_variables(machine, assignments))
+    for flags in ([], ["--prepare"], ["--restart"]):
+        assert "PAXOS_RSM_INSECURE=true" in machine.refuse("first", FIRST, *flags, machine.wheel("paxos_rsm"))
+
+
+@pytest.mark.parametrize(
+    "assignments",
+    [
+        f'{PLAIN} INSECURE="True"',
+        f"{PLAIN} LISTEN_CLIENT_URLS=https://0.0.0.0:2379",
+        "LISTEN_HTTP_URLS=http://127.0.0.2:2579,http://localhost:2679,http://[::1]:2779,unix://socket:0",
+        "LISTEN_METRICS_URLS=http://0.0.0.0:2381",
+        "PEER_TRUSTED_CA_FILE=",
+        f"{NO_CA} PEER_AUTO_TLS=1 PEER_CERT_FILE= PEER_KEY_FILE=",
+    ],
+)
+def test_settings_that_the_server_accepts_are_installed(machine, assignments):
+    refuse_open_ports(append_variables(machine, assignments))
+    assert machine.install("first", FIRST, "--restart") == ""
 
 
 def test_a_failure_after_the_stop_says_that_the_server_is_not_running(machine):

@@ -82,3 +82,11 @@ def test_the_server_sends_itself_sigterm_when_standard_input_ends(monkeypatch):
     monkeypatch.setattr(os, "kill", lambda pid, number: signals.append((pid, number)))
     module._end_with_stdin()
     assert signals == [(os.getpid(), signal.SIGTERM)]
+
+
+def test_an_open_port_is_an_invalid_setting_unless_it_is_allowed(served):
+    for variable in ("PAXOS_RSM_LISTEN_CLIENT_URLS", "ETCD_LISTEN_CLIENT_URLS"):
+        result = run("server", env={variable: "http://db1.example:2379"})
+        assert (result.exit_code, served) == (128, []), "systemd must not restart it"
+        assert "--insecure" in result.stderr
+    assert run("server", "--insecure", "--listen-client-urls", "http://db1.example:2379").exit_code == 0
