@@ -14,6 +14,7 @@ from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.peer_tls import PeerTls
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.support.certificates import Authority
 from tests.unit.core.transport.helpers import (
     configuration_of,
     free_ports,
@@ -183,3 +184,15 @@ def is_encrypted(peer):
     """Whether all streams of others to this server use TLS."""
     streams = peer.transport._service.streams.values()
     return bool(streams) and all(each.call.certificate() for each in streams)
+
+
+@pytest.mark.slow
+async def test_a_connected_member_is_cut_off_once_it_is_revoked(tmp_path):
+    """The revoked member has no list, so the other one must end the connections of both directions."""
+    ca, (one, two) = Authority(tmp_path), hellos()
+    files = ca.server(N1, hosts=(N1,), ca_file=ca.file, crl_file=ca.revoke())
+    a = make_peer(one, [one, two], tls=PeerTls(files.for_server(), files.for_client()))
+    b = make_peer(two, [one, two], tls=proof(ca, N2))
+    await start(a, b)
+    ca.revoke(ca.server(N2))
+    await until(lambda: a.down and b.down)
