@@ -17,6 +17,14 @@ from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd
 from tests.integration.command_line import restore, running
 
+READER = (
+    "user add ann:secret",
+    "role add reader",
+    "role grant-permission reader read --prefix k/",
+    "role grant-permission reader write --from-key z",
+    "user grant-role ann reader",
+)
+
 
 def test_a_mirror_moves_a_busy_cluster_from_etcd_to_ours(tmp_path: Path) -> None:
     def from_backup(file: Path) -> LocalCluster:
@@ -146,7 +154,7 @@ def finish(source: Sequence[str], destination: Sequence[str]) -> None:
 def test_a_mirror_works_between_clusters_with_access_control(tmp_path: Path) -> None:
     with RealEtcd() as etcd:
         source, cluster = etcdctl_at(*etcd.endpoints), LocalCluster(1)
-        for line in ("user add root:secret", "user grant-role root root", "auth enable"):
+        for line in ("user add root:secret", "user grant-role root root", *READER, "auth enable"):
             source(*line.split())
         restore(cluster, cluster["n1"], saved(source, tmp_path / "backup.db", *ROOT))
         source(*ROOT, "put", "a", "1")
@@ -155,3 +163,12 @@ def test_a_mirror_works_between_clusters_with_access_control(tmp_path: Path) -> 
             assert "copying changes from revision 2 on" in mirror.lines(1)
             assert mirror.end() == 0
             assert etcdctl_at(*cluster.endpoints)(*ROOT, "get", "a") == ["a", "1"]
+
+            # A deleted user must not survive the move.
+            source(*ROOT, "user", "delete", "ann")
+            with running(
+                "mirror", *users, "--refuse-writes", *cluster.endpoints, endpoints=source.endpoints
+            ) as again:
+                assert "copying changes" in again.lines(1)
+                assert again.end() == 1
+                assert "user ann exists only at the destination" in again.output.read()

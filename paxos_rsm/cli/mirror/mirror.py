@@ -34,11 +34,12 @@ def mirror(
 
     Either cluster may run etcd or paxos_rsm. DESTINATION must start from a backup of the source and receive no other
     writes. It ends up with the same keys, revisions and leases. Start this command before you start DESTINATION, so
-    that it can keep leases from expiring there. Changes to users and roles are not copied. The source must not compact
-    changes before they are copied.
+    that it can keep leases from expiring there. The source must not compact changes before they are copied.
+    Changes to users and roles are not copied, so make them in both clusters.
 
     After Ctrl-C, the command exits once DESTINATION has every change made up to that point. The exit status is 0 only
-    if all keys of both clusters were compared and are equal.
+    if both clusters have the same keys, users, roles and permissions. Passwords cannot be compared. With access
+    control, both users need the root role.
 
     Examples:
       paxos-rsm mirror --endpoints 10.0.0.9:2379 10.0.0.1:2379,10.0.0.2:2379 --refuse-writes
