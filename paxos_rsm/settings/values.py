@@ -7,7 +7,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.checks import OneOf, check_initial_cluster, check_retention
 from paxos_rsm.settings.definitions import Option
 from paxos_rsm.util.text_files import listed, unquoted
-from paxos_rsm.util.units import UNITS, parse_switch, parse_whole
+from paxos_rsm.util.units import UNITS, parse_switch, parse_whole, refuse_months
 
 KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
 """What is wrong with a value of another type."""
@@ -67,6 +67,8 @@ def _converted(option: Option, value: Any) -> Any:
         return bool(parse_switch(text))
     if option.kind is int:
         return parse_whole(text, option.unit)
+    if option.check is check_retention:
+        refuse_months(text)
     if isinstance(option.check, OneOf) or option.check is check_retention:
         text = text.lower()
     return ETCD_WORDS.get(option.field, {}).get(text, text)

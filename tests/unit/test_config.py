@@ -307,7 +307,7 @@ def test_values_are_understood_as_people_write_them(tmp_path):
         ("quota_backend_bytes", "-1", -1),
         ("quorum_reads", "TRUE", 1),
         ("auto_compaction_mode", "Revision", "revision"),
-        ("auto_compaction_retention", "1H30M", "1h30m"),
+        ("auto_compaction_retention", "1H30m", "1h30m"),
     ):
         option = options[field]
         file.write_text(f"{option.flag} = '{text}'")
@@ -315,6 +315,11 @@ def test_values_are_understood_as_people_write_them(tmp_path):
             assert getattr(load_config(*sources).tuning, field) == value, (field, text)
     file.write_text("quorum-reads = true")
     assert load_config({}, {}, file).tuning.quorum_reads == 1
+
+
+@pytest.mark.parametrize("field", ["auto_compaction_retention", "session_timeout_ms"])
+def test_a_capital_m_is_not_taken_for_minutes(field):
+    assert "ambiguous" in raised(ConfigError, load_config, {field: "6M"}, {})
 
 
 def test_a_path_may_be_that_of_a_home(monkeypatch, tmp_path):
