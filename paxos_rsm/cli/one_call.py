@@ -25,17 +25,21 @@ def one_call(
     method: str,
     help: str,
     prints: str | Callable[[Any], Iterable[str]] | None = None,
+    *,
+    is_read: bool = False,
     **arguments: str,
 ) -> None:
     """Adds a command to ``group``. ``example`` is its name, with the values that its help shows for the arguments.
 
     Each keyword maps a field of the request to the name of its argument. ``prints`` is a line with such fields in
     braces, or a function that returns the lines for an answer. By default, `paxos_rsm.cli.answers` prints the answer.
+    Only a request with ``is_read`` may be repeated at another server.
     """
 
     def call(settings: GlobalOptions, **values: str) -> None:
         fields = {field: values[f"{field}_field"] for field in arguments}
-        answer = direct.ask_any(settings, method, **fields)
+        send = direct.ask_any if is_read else direct.change_once
+        answer = send(settings, method, **fields)
         if prints is None:
             show(settings, answer)
         else:

@@ -83,7 +83,7 @@ lease list
 lock
 alarm list
 alarm disarm
-del --from-key ''
+del --from-key a
 get --prefix '' --count-only -w fields
 user add ann:secret
 user add bob --new-user-password=x

@@ -8,7 +8,7 @@ import click
 
 from paxos_rsm.cli.admin.endpoint import call_each_endpoint, cluster_option
 from paxos_rsm.cli.answers import show
-from paxos_rsm.cli.direct import ask_any
+from paxos_rsm.cli.direct import ask_any, change_once
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.one_call import one_call
 from paxos_rsm.cli.options import GlobalOptions, command_group, subcommand
@@ -30,7 +30,13 @@ def alarm() -> None:
     """
 
 
-one_call(alarm, "list", "Maintenance/Alarm", "List the active alarms. Prints nothing if there is none.")
+one_call(
+    alarm,
+    "list",
+    "Maintenance/Alarm",
+    "List the active alarms. Prints nothing if there is none.",
+    is_read=True,
+)
 
 
 @subcommand("disarm", alarm)
@@ -50,7 +56,7 @@ def disarm_alarms(settings: GlobalOptions) -> None:
     del answer.alarms[:]
     for each in found:  # one after the other, as etcdctl does
         asked = {"memberID": each.memberID, "alarm": each.alarm}
-        answer.alarms.extend(ask_any(settings, "Maintenance/Alarm", action="DEACTIVATE", **asked).alarms)
+        answer.alarms.extend(change_once(settings, "Maintenance/Alarm", action="DEACTIVATE", **asked).alarms)
     show(settings, answer)
     for each in found:
         if each not in answer.alarms:

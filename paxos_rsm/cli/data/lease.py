@@ -45,7 +45,7 @@ def lease() -> None:
     """
 
 
-one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
+one_call(lease, "list", "Lease/LeaseLeases", "List all leases.", is_read=True)
 
 
 @subcommand("grant", lease)

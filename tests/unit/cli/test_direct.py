@@ -7,7 +7,7 @@ import asyncio
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2
+from paxos_rsm._proto import kv_pb2, maintenance_pb2
 from paxos_rsm.cli.direct import ask, ask_any, ask_each, complete_header
 from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
@@ -41,24 +41,45 @@ def test_ask_any_tries_the_next_endpoint_only_if_one_is_unavailable(start):
         ask_any(settings, "Lease/LeaseLeases")
 
 
-@pytest.mark.slow
-def test_a_failed_change_of_access_control_mentions_an_unanswered_attempt(start, monkeypatch):
+@pytest.fixture
+def pair(start, monkeypatch):
+    """Two servers, and the option with which a command asks them in this order."""
     monkeypatch.setattr("paxos_rsm.client.transport.endpoints.dialled_first", list)
     first, second = start(2)
-    for method in ("RoleAdd", "RoleGet"):
-        first.tap.says(method, None)
-    both = "--endpoints", f"{first.endpoint},{second.endpoint}"
-    assert run(*both, "role", "add", "app").output == "Role app created\n"
-    warning, error = run(*both, "role", "add", "app").stderr.splitlines()
-    assert "earlier attempt" in warning
-    assert "already exists" in error
-    assert "may have taken effect" in run("role", "add", "app").stderr
+    return first, second, f"--endpoints={first.endpoint},{second.endpoint}"
 
-    # Neither a read nor a refused connection changes anything.
-    assert "not found" in refused(*both, "role", "get", "other", code=1)
-    closed_first = "--endpoints", f"127.0.0.1:1,{second.endpoint}"
-    for login in ((), ("--user", "ann:secret")):
-        assert "already exists" in refused(*closed_first, *login, "role", "add", "app", code=1)
+
+@pytest.mark.parametrize(
+    ("line", "method"),
+    [
+        ("role add app", "RoleAdd"),
+        ("user grant-role ann app", "UserGrantRole"),
+        ("role grant-permission app read k", "RoleGrantPermission"),
+        ("auth disable", "AuthDisable"),
+    ],
+)
+def test_an_unanswered_change_is_not_repeated_at_another_server(pair, line, method):
+    first, second, both = pair
+    first.tap.says(method, None)
+    result = run(both, *line.split())
+    assert result.exit_code == 1
+    assert "may have taken effect" in result.stderr
+    assert (len(first.tap.calls_of(method)), len(second.tap.calls_of(method))) == (1, 0)
+
+
+def test_an_unanswered_disarming_is_not_repeated_at_another_server(pair):
+    first, second, both = pair
+    first.tap.says("Alarm", maintenance_pb2.AlarmResponse(alarms=[{"alarm": "CORRUPT"}]), None)
+    assert "may have taken effect" in run(both, "alarm", "disarm").stderr
+    assert not second.tap.calls_of("Alarm")
+
+
+def test_a_change_avoids_a_server_that_cannot_confirm_its_leader(pair):
+    first, _, both = pair
+    first.tap.says("AuthStatus", None)
+    assert run(both, "role", "add", "app").output == "Role app created\n"
+    assert not first.tap.calls_of("RoleAdd")
+    assert "already exists" in refused(both, "role", "add", "app", code=1)
 
 
 def test_without_a_server(nobody):

@@ -46,7 +46,6 @@ def test_errors_warnings_notes_and_remedies_name_the_command(named, server):
         ["member", "remove", "1234"],
         ["history", "a/"],
         ["log", "c"],
-        ["del", "", "--prefix"],
         ["doctor"],
     ):
         said = run(*line).output

@@ -1,4 +1,4 @@
-"""Commands that make exactly one call. ANSWERS has the fake server's responses.
+"""Commands that make exactly one call. ANSWERS has the fake server's responses to reads.
 
 ``shown`` runs a command and returns its JSON output. ``refused`` runs a command that must exit with ``code``
 (default: 128, bad usage), and returns its error.
@@ -46,11 +46,13 @@ def test_a_command_sends_its_request_and_prints_the_response(monkeypatch, line, 
     request_type, answer_type = message_types(method)
     answer = ANSWERS.get(method, {})
 
-    def ask_any(_settings, called, **given):
+    def send(_settings, called, **given):
         assert (called, request_type(**given)) == (method, request_type(**fields))
         return answer_type(**answer)
 
-    monkeypatch.setattr(direct, "ask_any", ask_any)
+    for name in ("ask_any", "change_once"):
+        monkeypatch.delattr(direct, name)
+    monkeypatch.setattr(direct, "ask_any" if method in ANSWERS else "change_once", send, raising=False)
     assert run(*line.split()).output == f"{printed}\n"
     assert shown(*line.split()).keys() >= answer.keys()
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from paxos_rsm.cli.stdin import InputLines, arriving_lines, text_lines
+from paxos_rsm.cli.stdin import arriving_lines, text_lines
 from tests.unit.cli.helpers import refused, run, values
 
 
@@ -31,18 +31,6 @@ async def test_a_file_is_standard_input_too(monkeypatch, tmp_path):
     with (tmp_path / "lines").open() as file:
         monkeypatch.setattr(sys, "stdin", file)
         assert list(text_lines()) == ["a", "\udcffb", "", "c"]
-
-
-@pytest.mark.parametrize(("early", "late"), [("", ""), ("half a line", ""), ("\n", "more\n")])
-def test_unread_text_is_found_while_the_pipe_stays_open(monkeypatch, early, late):
-    reader, writer = os.pipe()
-    with os.fdopen(reader) as stdin, os.fdopen(writer, "wb", buffering=0) as pipe:
-        monkeypatch.setattr(sys, "stdin", stdin)
-        reading = InputLines()
-        pipe.write(f"one\n{early}".encode())
-        assert next(reading.lines) == "one"
-        pipe.write(late.encode())
-        assert reading.first_unread() == (early + late).strip()
 
 
 @pytest.mark.slow

@@ -205,7 +205,7 @@ def test_invalid_usage(server):
             "get --prefix a b": "RANGE_END cannot be used",
             "get a --keys-only --print-value-only": "cannot be used together",
             "get a --print-value-only -w json": "needs -w simple",
-            "del --prefix": "Missing argument 'KEY'",
+            "del --prefix": "KEY is missing",
             "cas --absent k old new": "3 arguments were given",
             "put k v --ignore-value": "VALUE cannot be given",
             "put k v --ignore-lease --lease 1": "--lease cannot be given",
@@ -220,33 +220,41 @@ def test_invalid_usage(server):
 def test_del_prints_the_count_and_what_was_there(filled):
     assert run("del", "a").stdout == "1\n"
     assert run("del", "a").stdout == "0\n"
-    assert run("del", "--prev-kv", "b/", "c").stdout == "2\nb/1\n2\nb/2\n3\n"
+    assert run("del", "--prev-kv", "--range", "b/", "c").stdout == "2\nb/1\n2\nb/2\n3\n"
     assert list(stored(filled)) == [b"c"]
     shown = as_json("del", "--prev-kv", "c")
     assert (shown["deleted"], [kv["value_text"] for kv in shown["prev_kvs"]]) == (1, ["4"])
     assert as_json("del", "c") == {"revision": 8}
 
 
-@pytest.mark.parametrize("which", ["--prefix", "--from-key"])
-def test_an_empty_key_deletes_all_keys_with_a_warning(filled, which):
-    deleted = run("del", which, "")
-    assert (deleted.exit_code, deleted.stdout) == (0, "4\n")
-    assert "all keys were deleted. `paxos-rsm get --prefix --rev 5` shows them" in deleted.stderr
-    assert run("get", "--prefix", "--rev", "5", "--keys-only").stdout == "a\n\nb/1\n\nb/2\n\nc\n\n"
-    again = run("del", which, "")
-    assert (again.exit_code, again.output) == (0, "0\n")
-
-
-def test_on_a_terminal_an_empty_key_needs_a_yes(filled, monkeypatch):
-    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True, raising=False)
-    refusal = run("del", "--prefix", "", stdin="\n")
-    assert refusal.exit_code == 1
-    assert "Delete all keys? [y/N]:" in refusal.stderr
-    assert refusal.stderr.endswith("Error: nothing was deleted\n")
+@pytest.mark.parametrize(
+    ("line", "remedy"),
+    [
+        ('del --prefix ""', "--all"),
+        ('del --from-key ""', "--all"),
+        ("del --from-key", "--all"),
+        ('del --range "" z', "--all"),
+        ("del --all a", "KEY"),
+        ('del --all "" z', "RANGE_END"),
+        ("del a c", "--range"),
+        ('del a ""', "--range"),
+    ],
+)
+def test_del_deletes_no_range_by_accident(filled, line, remedy):
+    environment = {"PAXOS_RSM_DEL_ALL": "1", "PAXOS_RSM_DEL_SELECT_ALL": "1"}
+    assert remedy in refused(*shlex.split(line), env=environment)
+    assert remedy in refused("shell", stdin=line)
+    assert remedy in refused("txn", stdin=f"\n{line}\n\n\n", code=3).removeprefix(
+        f"Error: invalid txn request: {line}"
+    )
     assert len(stored(filled)) == 4
-    assert run("del", "--prefix", "b/", stdin="").stdout == "2\n"
-    assert run("del", "--prefix", "", stdin="y\n").stdout.endswith("2\n")
-    assert stored(filled) == {}
+
+
+@pytest.mark.parametrize("line", ["del --all", 'del --prefix "" --all', 'del --from-key "" --all'])
+def test_del_deletes_all_keys_on_request(filled, line):
+    assert run(*shlex.split(line)).output == "4\n"
+    filled.put(b"\0")
+    assert run("txn", stdin=f"\n{line}\n\n\n").output == "SUCCESS\n\n1\n"
 
 
 def test_cas(server):
@@ -342,15 +350,6 @@ def test_without_a_server_there_are_no_completions(nobody):
     assert completions(nobody, "a") == []
 
 
-def test_del_of_two_keys_warns_unless_the_range_is_explicit(server):
-    for flags in ((), ("--range",)):
-        server.put(b"b")
-        result = run("del", "a", "c", *flags)
-        assert (result.exit_code, result.stdout, "--range" in result.stderr) == (0, "1\n", not flags)
-        assert ("--range" in run("txn", stdin=f"\ndel a c {''.join(flags)}\n\n\n").stderr) == (not flags)
-    assert run("del", "--prefix", "a").stderr == ""
-
-
 def test_an_empty_value_has_a_text_unless_it_was_not_read(server):
     server.put(b"k")
     assert shown("get", "k")["kvs"][0]["value_text"] == ""
@@ -392,7 +391,11 @@ def test_cas_grants_keeps_or_drops_a_lease(server):
     assert shown("lease", "list")["leases"] == [{"id": lease}]
     assert run("cas", "k", "1", "2", "--ignore-lease").exit_code == 0
     assert stored(server)[b"k"].lease == lease
-    assert run("cas", "k", "2", "3").exit_code == 0
+    assert "does not have the value" in refused("cas", "k", "0", "3", code=1)
+    assert "--ignore-lease" in refused("cas", "k", "2", "3", code=1)
+    assert (stored(server)[b"k"].value, stored(server)[b"k"].lease) == (b"2", lease)
+    assert "--ttl" in refused("cas", "k", "2", "3", "--ttl", "0", "--ignore-lease")
+    assert run("cas", "k", "2", "3", "--ttl", "0").exit_code == 0
     assert stored(server)[b"k"].lease == 0
     check_refused(
         {"cas k 3 4 --ignore-lease --ttl 5": "--ttl", "cas k 4 --ignore-lease --absent": "--absent"}

@@ -3,6 +3,7 @@
 ``refused`` runs a command that must exit with ``code`` (default: 128, bad usage), and returns its error.
 """
 
+import io
 import os
 
 import pytest
@@ -89,7 +90,7 @@ def test_invalid_lines():
         "get": "Missing argument 'KEY'",
         "get a --nonsense": "No such option",
         "get a b --prefix": "RANGE_END cannot be used",
-        "del": "Missing argument 'KEY'",
+        "del": "KEY is missing",
         "get --help": "--help is not available here",
     }.items():
         message = refusal(BadInput, parse_operation, line)
@@ -146,8 +147,24 @@ def test_an_invalid_transaction_exits_3_and_does_nothing(filled):
     assert not filled.tap.calls
 
 
-def test_text_after_the_transaction_causes_a_warning(server):
-    result = run("txn", stdin="\nput a 1\n\n\n\nput b 2\n")
-    assert (result.exit_code, result.stdout) == (0, "SUCCESS\n\nOK\n")
-    assert "'put b 2'" in result.stderr
-    assert run("txn", stdin="\nput a 1\n\n\n \n\n").stderr == ""
+def test_text_after_the_transaction_prevents_it(server):
+    assert "'put b 2'" in refused("txn", stdin="\nput a 1\n\n\n\nput b 2\n", code=3)
+    assert not stored(server)
+    assert run("txn", stdin="\nput a 1\n\n\n \n\n").output == "SUCCESS\n\nOK\n"
+
+
+class SlowInput(io.BytesIO):
+    """Delivers one line with each read, as a terminal or a slow program does."""
+
+    def read1(self, _size):
+        return self.readline()
+
+
+def test_text_that_arrives_late_prevents_the_transaction(server):
+    assert "'get a'" in refused("txn", stdin=SlowInput(b"\n\nput a 1\n\n\nget a"), code=3)
+    assert not stored(server)
+
+
+def test_a_terminal_is_not_read_beyond_the_transaction(server, monkeypatch):
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True, raising=False)
+    assert run("txn", stdin=SlowInput(b"\nput a 1\n\n\nget a\n")).output == "SUCCESS\n\nOK\n"
