@@ -31,7 +31,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, get_args
 
 from paxos_rsm.errors import HistoryError
-from paxos_rsm.util.text_files import open_text
+from paxos_rsm.util.text_files import NotPlainText, read_text
 
 Status = Literal["ok", "fail", "unknown"]
 
@@ -231,11 +231,11 @@ def read_history(source: str | os.PathLike[str] | Iterable[str]) -> list[Operati
     Raises HistoryError if a line is invalid or the file is not UTF-8, and OSError if the file cannot be read.
     """
     if isinstance(source, str | os.PathLike):
-        with open_text(source) as file:
-            try:
-                return list(_operations(file, os.fspath(source)))
-            except UnicodeDecodeError:
-                raise HistoryError(f"{os.fspath(source)}: not UTF-8: a history is JSON lines") from None
+        try:
+            text = read_text(source)
+        except NotPlainText as error:
+            raise HistoryError(f"{os.fspath(source)}: {error}") from None
+        return list(_operations(text.split("\n"), os.fspath(source)))
     return list(_operations(source, ""))
 
 

@@ -7,6 +7,8 @@ bytes: a byte that is not UTF-8 is written as ``\xff`` and read back as that byt
 import os
 import re
 
+from paxos_rsm.util.text_files import check_unquoted_word
+
 _SHORT = {
     "\a": r"\a",
     "\b": r"\b",
@@ -85,7 +87,7 @@ def split_words(line: str) -> list[str]:
     """Splits a line into words: a ``"Go string"``, a literal ``'string'``, or anything up to the next space.
 
     They are decoded like the arguments of a process: ``os.fsencode`` returns their bytes in every locale. Raises
-    ValueError if a quote is not closed.
+    ValueError if a quote is not closed, or is a curly one.
     """
     words = []
     for match in _WORD.finditer(line):
@@ -94,8 +96,11 @@ def split_words(line: str) -> list[str]:
             raise ValueError(f"a quote is not closed: {line[match.start() :]}")
         if word[0] == '"':
             data = unquote(word)
+        elif word[0] == "'":
+            data = word[1:-1].encode("utf-8", "surrogateescape")
         else:
-            data = (word[1:-1] if word[0] == "'" else word).encode("utf-8", "surrogateescape")
+            check_unquoted_word(word)
+            data = word.encode("utf-8", "surrogateescape")
         words.append(os.fsdecode(data))
     return words
 

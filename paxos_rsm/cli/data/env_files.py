@@ -5,6 +5,7 @@ import re
 
 from paxos_rsm.cli.data.yaml_and_toml import TEXT_BYTES_MAX, TOO_LARGE
 from paxos_rsm.util.missing_packages import needs_extra
+from paxos_rsm.util.text_files import CURLY_QUOTES, described
 
 with needs_extra("dotenv", "importing a .env file"):
     # `dotenv_values` would skip invalid lines, and report neither repeated names nor line numbers.
@@ -31,6 +32,10 @@ def read_variables(text: str) -> tuple[tuple[str, str], ...]:
             raise ValueError(f"line {line} has no '='; write NAME= for an empty value, or remove the line")
         if not NAME.fullmatch(name):
             raise ValueError(f"line {line} has an invalid name; use only letters, digits and _ . - / :")
+        if source.partition("=")[2].lstrip().startswith(tuple(CURLY_QUOTES)):
+            raise ValueError(
+                f"line {line} has {described(value[0])}; replace it, or put the value in straight quotes"
+            )
         if name in lines:
             raise ValueError(f"duplicate key {name!r} in lines {lines[name]} and {line}; remove one of them")
         values[name], lines[name] = value, line

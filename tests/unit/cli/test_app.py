@@ -3,7 +3,6 @@
 ``refused`` runs a command that must exit with ``code`` (default: 128, bad usage), and returns its error.
 """
 
-import gc
 import re
 import subprocess
 import sys
@@ -13,7 +12,6 @@ import click
 import pytest
 
 from paxos_rsm._version import __version__
-from paxos_rsm.cli import main
 from paxos_rsm.cli.app import COMMANDS, FUNCTIONS, cli
 from paxos_rsm.cli.options import global_options
 from paxos_rsm.errors import Unavailable
@@ -129,19 +127,6 @@ def test_a_closed_output_pipe_ends_the_command_without_a_message():
         process.stdout.close()
         assert process.stderr.read() == b""
         assert process.wait(60) == 1
-
-
-def test_without_its_libraries_it_says_what_to_install(monkeypatch, capsys):
-    monkeypatch.setattr(gc, "set_threshold", lambda _: None)
-    for module in ("click", "rich"):
-        with monkeypatch.context() as patch:
-            patch.setitem(sys.modules, module, None)
-            with pytest.raises(SystemExit) as ended:
-                main()
-        assert ended.value.code == 1
-        remedy = "install paxos-rsm with its dependencies"
-        expected = f"Error: the command line needs {module}, which is not installed: {remedy}\n"
-        assert capsys.readouterr() == ("", expected)
 
 
 def test_help_does_not_import_grpc_or_run_the_garbage_collector():

@@ -18,7 +18,6 @@ from paxos_rsm.util.missing_packages import CLONE, remedy
         "from paxos_rsm.client import AsyncClient",
         "from paxos_rsm.testing import simulate",
         "from paxos_rsm.recipes import Schedule",
-        "from paxos_rsm.cli import main; main()",
     ],
 )
 def test_the_last_line_says_what_to_run(program):

@@ -1,11 +1,6 @@
 """``server`` reads a command line that was written for etcd."""
 
-import socket
-
-import pytest
-
 from tests.unit.cli.helpers import run
-from tests.unit.core.transport.helpers import free_ports
 from tests.unit.settings.directories import put_data
 
 
@@ -39,22 +34,13 @@ def test_our_option_wins_over_etcds_option_for_the_same_setting(served):
     assert "--watch-progress-notify-interval has no effect: --watch-progress-notify-ms" in result.stderr
 
 
-@pytest.mark.parametrize(
-    "name", ["ETCD_LISTEN_METRICS_URLS", "ETCD_PEER_TRUSTED_CA_FILE", "ETCD_LOG_OUTPUTS"]
-)
-def test_a_stray_variable_does_not_stop_a_server_that_has_data(served, tmp_path, monkeypatch, name):
-    """The variable has a value that cannot work. The server warns, and gets the same settings as without it."""
-    put_data(tmp_path / "data")
-    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-    flags = ("--data-dir", str(tmp_path / "data"), "--listen-client-urls", client, "--listen-peer-urls", peer)
-    with socket.create_server(("127.0.0.1", 0)) as neighbour:
-        in_use = f"http://127.0.0.1:{neighbour.getsockname()[1]}"
-        monkeypatch.setenv(name, in_use if name.endswith("URLS") else str(tmp_path / "missing" / "file"))
-        result = run("server", *flags)
-    assert f"have no effect ({name})" in result.stderr
-    monkeypatch.delenv(name)
-    run("server", *flags)
-    assert served[0] == served[1]
+def test_a_stray_variable_does_not_start_an_empty_server_beside_the_data(served, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    put_data(tmp_path / "default.paxos")
+    result = run("server", env={"ETCD_DATA_DIR": "etcd"})
+    assert "ETCD_DATA_DIR" in result.stderr
+    assert result.exit_code != 0
+    assert not served
 
 
 def test_the_password_of_bitnamis_image_is_not_ignored_silently(served, monkeypatch):

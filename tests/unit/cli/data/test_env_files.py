@@ -13,7 +13,7 @@ def imported(text, *flags):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_name_chooses_the_format_and_other_formats_keep_theirs(server, tmp_path, encoding):
     files = {
         **dict.fromkeys((".env", "prod.env", "A.ENV", ".env.production", "app.env.example"), "k=é"),

@@ -35,8 +35,8 @@ def test_other_keys_between_those_of_the_file_do_not_matter(server):
         )
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
-def test_values_keep_their_spelling_in_any_encoding(server, tmp_path, encoding):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_values_keep_their_spelling_with_or_without_a_mark(server, tmp_path, encoding):
     text = '{\r\n"a": 1.10, "b": -0, "c": 1E400, "d": true,\r\n"e": "é", "f": {"base64": "/w\\n=="}}\r\n'
     (tmp_path / "keys").write_bytes(text.encode(encoding))
     assert run("import", str(tmp_path / "keys")).exit_code == 0

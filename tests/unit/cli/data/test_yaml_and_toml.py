@@ -10,7 +10,7 @@ def imported(file_format, text):
     return shown("export", "")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_extension_chooses_the_format_and_json_fits_any(server, tmp_path, encoding):
     files = {"a.yaml": "k: é", "a.YML": "---\r\nk: é\r\n---", "a.toml": "k = 'é'", "b.toml": '{"k": "é"}'}
     for name, text in files.items():

@@ -1,8 +1,9 @@
-"""Slips in a file of variables cause a warning, and change no value."""
+"""A slip in a file of variables causes a warning or an error, and is never corrected."""
 
 import pytest
 
 from paxos_rsm.config import load_config
+from paxos_rsm.errors import ConfigError
 
 
 def loaded(tmp_path, lines):
@@ -26,18 +27,29 @@ def loaded(tmp_path, lines):
         ("PAXOS_DATA_DIR=data", "", "mean PAXOS_RSM_DATA_DIR"),
         ("PAXOSRSM_DATA_DIR=data", "", "mean PAXOS_RSM_DATA_DIR"),
         ("PAXOS_RSM_FOLDER=data", "", "PAXOS_RSM_FOLDER"),
-        ("paxos_rsm_data_dir=data", "", "line 2"),
-        ("PAXOS_RSM_DATA-DIR=data", "", "line 2"),
-        ("PAXOS_RSM_DATA_DIR: data", "", "line 2"),
-        ("set PAXOS_RSM_DATA_DIR=data", "", "line 2"),
-        ('Environment="PAXOS_RSM_DATA_DIR=data"', "", "line 2"),
-        ("# C:\\\nPAXOS_RSM_DATA_DIR=data", "", "line 3"),
     ],
 )
 def test_a_likely_typo_gets_a_warning_and_the_value_is_not_corrected(tmp_path, line, data_dir, word):
     config, [warning] = loaded(tmp_path, line)
     assert config.data_dir == data_dir
     assert word in warning
+
+
+@pytest.mark.parametrize(
+    ("line", "word"),
+    [
+        ("paxos_rsm_data_dir=data", "paxos_rsm_data_dir"),
+        ("etcd_data_dir=data", "etcd_data_dir"),
+        ("PAXOS_RSM_DATA-DIR=data", "line 2"),
+        ("PAXOS_RSM_DATA_DIR: data", "line 2"),
+        ("set PAXOS_RSM_DATA_DIR=data", "line 2"),
+        ('Environment="PAXOS_RSM_DATA_DIR=data"', "Environment"),
+        ("# C:\\\nPAXOS_RSM_DATA_DIR=data", "line 2 .* backslash"),
+    ],
+)
+def test_a_setting_in_another_syntax_is_refused(tmp_path, line, word):
+    with pytest.raises(ConfigError, match=word):
+        loaded(tmp_path, line)
 
 
 def test_usual_lines_cause_no_warning(tmp_path):
@@ -52,6 +64,9 @@ def test_usual_lines_cause_no_warning(tmp_path):
         PYTHONPATH=/srv/etcd_name
         PAXOS_HOME=/opt/paxos
         ETCDCTL_API=3
+        https_proxy=http://proxy:3128
+        # PAXOS_RSM_CORS=a,\\
+        #    b
         ETCD_VERSION=3.5
     """
     assert loaded(tmp_path, lines)[1] == []

@@ -1,0 +1,62 @@
+"""Input as the editors of Windows and macOS save it gives the same result, or a message that names the cause."""
+
+import pytest
+
+from paxos_rsm.checker import read_history
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.files import read_json_text
+from paxos_rsm.errors import HistoryError
+from tests.unit.cli.helpers import refused, run, values
+from tests.unit.saved_files import LONE_CR, READABLE, UNREADABLE
+
+IMPORTS = {
+    "keys.json": '{\n"a": "café",\n"b": "2"\n}\n',
+    "keys.yaml": '# keys\na: "café"\nb: "2"\n',
+    "keys.toml": '# keys\na = "café"\nb = "2"\n',
+    "keys.env": '# keys\na="café"\nb="2"\n',
+}
+STORED = {b"a": "café".encode(), b"b": b"2"}
+HISTORY = '{"process": "ann", "op": "write", "input": "café", "call": 1, "return": 2, "status": "ok"}\n'
+
+
+def saved(folder, name, data):
+    (folder / name).write_bytes(data)
+    return folder / name
+
+
+@pytest.mark.parametrize("name", IMPORTS)
+@pytest.mark.parametrize("save", [*READABLE, LONE_CR])
+def test_an_import_ignores_a_mark_and_line_endings(server, tmp_path, name, save):
+    assert run("import", str(saved(tmp_path, name, save(IMPORTS[name])))).exit_code == 0
+    assert values(server) == STORED
+
+
+@pytest.mark.parametrize("name", IMPORTS)
+@pytest.mark.parametrize(("save", "word"), UNREADABLE)
+def test_an_import_refuses_other_encodings(server, tmp_path, name, save, word):
+    assert word in refused("import", str(saved(tmp_path, name, save(IMPORTS[name]))), code=3)
+    assert not values(server)
+
+
+@pytest.mark.parametrize("name", IMPORTS)
+def test_an_import_refuses_curly_quotes_unless_straight_ones_surround_them(server, tmp_path, name):
+    file = saved(tmp_path, name, IMPORTS[name].replace('"café"', "“café”").encode())
+    assert "“" in refused("import", str(file), code=3)
+    assert not values(server)
+    file.write_bytes(IMPORTS[name].replace("café", "“café”").encode())
+    assert run("import", str(file)).exit_code == 0
+    assert values(server)[b"a"] == "“café”".encode()
+
+
+@pytest.mark.parametrize(("save", "word"), UNREADABLE)
+def test_dumps_and_histories_in_other_encodings_are_refused(tmp_path, save, word):
+    file = saved(tmp_path, "file", save(HISTORY))
+    with pytest.raises(Failure, match=word):
+        read_json_text(file)
+    with pytest.raises(HistoryError, match=word):
+        read_history(file)
+
+
+@pytest.mark.parametrize("save", [*READABLE, LONE_CR])
+def test_a_history_ignores_a_mark_and_line_endings(tmp_path, save):
+    assert read_history(saved(tmp_path, "file", save(HISTORY * 2))) == read_history([HISTORY] * 2)
