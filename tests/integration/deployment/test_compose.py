@@ -14,9 +14,10 @@ from contextlib import closing
 import pytest
 import yaml
 
-from paxos_rsm.config import OPTIONS
+from paxos_rsm.config import OPTIONS, load_config
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.settings.open_ports import refuse_open_ports
 from tests.integration.command_line import command, environment
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.containerfiles import instructions
@@ -158,11 +159,22 @@ def test_the_services_also_work_with_the_real_hosts_and_ports_in_namespaces(tmp_
         play(containers)
 
 
+def test_the_server_accepts_the_settings_with_their_real_addresses():
+    for name, service in SERVICES.items():
+        flags = {"name": name, "advertise_client_urls": service["command"][-1]}
+        settings = IMAGE_SETTINGS | service["environment"] | {"PAXOS_RSM_INITIAL_CLUSTER_STATE": "new"}
+        refuse_open_ports(load_config(flags, settings))
+
+
 def test_the_file_fits_the_image_and_is_published_only_on_this_machine():
     for name, service in SERVICES.items():
         assert service["environment"].keys() <= {option.env for option in OPTIONS}
         assert service["volumes"] == [f"{name}:{IMAGE_SETTINGS['PAXOS_RSM_DATA_DIR']}"]
         assert (FILE.parent / service["build"]["context"]).resolve() == ROOT
         assert (ROOT / service["build"]["dockerfile"]).is_file()
+        assert not service.keys() & {"network_mode", "networks"}, (
+            "without TLS, only a private network will do"
+        )
+    assert "networks" not in COMPOSE
     published = [port for service in SERVICES.values() for port in service["ports"]]
     assert published == [f"127.0.0.1:{port}:2379" for port in (2379, 2381, 2383)]

@@ -2,6 +2,7 @@
 
 import re
 import socket
+import sys
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 
@@ -10,7 +11,7 @@ import pytest
 from paxos_rsm.testing import PortHolder
 from tests.integration.terminal import Terminal
 from tests.integration.waiting import eventually
-from tests.manual import blocks
+from tests.manual import ROOT, all_blocks, blocks
 
 pytestmark = pytest.mark.manual
 
@@ -83,6 +84,37 @@ def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp
                 return probe.connect_ex(("127.0.0.1", clients)) != 0
 
         eventually(has_ended, "end of the server")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.1.1 without a setting")
+def test_three_machines_with_the_settings_of_the_page_share_their_seats_over_tls(tmp_path):
+    page = (ROOT / "docs/build/web-applications.md").read_text(encoding="utf-8")
+    page = page.replace("10.0.0.", "127.0.1.")
+    _, theatre, settings, asynchronous, _, _, threaded, gunicorn, _ = (each.text for each in all_blocks(page))
+    programs = {
+        **FRAMEWORKS,
+        "theatre": theatre.replace('"}))', '"}), linger_s=0.1)'),
+        "idle": "from theatre import server; import signal; server.start(); signal.pause()",
+        "api": "\n".join((asynchronous, BOOK)),
+        "program": "\n".join(("from theatre import *", threaded, gunicorn, BOOK_IN_THREADS)),
+    }
+    for name, source in programs.items():
+        (tmp_path / f"{name}.py").write_text(source)
+    with PortHolder() as holder, closing(Terminal(tmp_path)) as terminal:
+        clients, peers = holder.take(2)
+        settings = re.sub("2379|2380", lambda port: str(clients if port[0] == "2379" else peers), settings)
+        settings = settings.replace("/etc/theatre", "certs").replace("/var/lib/theatre", "data/web1")
+
+        def on_machine(number, program):
+            own = re.sub("web1(?!=)", f"web{number}", settings)
+            own = own.replace("URLS=https://127.0.1.1", f"URLS=https://127.0.1.{number}")
+            return f"set -a\n{own}\npython {program}.py"
+
+        terminal.type(re.search("`(paxos-rsm cert .*?)`", page)[1])
+        for number in (1, 2, 3):
+            terminal.start(on_machine(number, "idle"))
+        terminal.type(on_machine(1, "api"))
+        assert terminal.type(on_machine(2, "program")) == "booked\ntaken\n"
 
 
 def test_two_workers_of_uvicorn_answer_the_request_of_the_page(tmp_path):
