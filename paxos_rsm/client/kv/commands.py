@@ -80,6 +80,14 @@ def range_bounds(
     return to_bytes(key), b"" if end is None else to_bytes(end, "the end of a range")
 
 
+def refuse_more_keys(more_keys: tuple[object, ...]) -> None:
+    """Refuses ``delete(a, b)``, which means two keys in Redis and a range in etcd."""
+    if more_keys:
+        raise TypeError(
+            "delete takes one key; pass end= to delete a range, or use a transaction with one Op.delete for each key"
+        )
+
+
 def kv_command(kind: Kind, **fields: Any) -> bytes:
     """Encodes a command with these fields."""
     command: dict[str, Any] = {kind: fields}

@@ -222,7 +222,7 @@ async def write_steps(kv, readings):
         value, name = f'{{"number": {number}}}', f"flags/at/{number:06}"
         puts = [Op.put("flags/first", value), Op.put(name, value), Op.put("flags/last", value)]
         with suppress(*AWAY):
-            written = await kv.txn([], [Op.delete("flags/at/", name), *puts])
+            written = await kv.txn([], [Op.delete("flags/at/", end=name), *puts])
             readings.written[number] = written.revision
             if number % 8 == 0:
                 await kv.put("flags/leased", value, lease=lease)

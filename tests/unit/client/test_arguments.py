@@ -210,6 +210,8 @@ def methods(owner, target):
             continue
         rows = {}
         for each in inspect.signature(getattr(target, name)).parameters:
+            if each == "refused":  # it has no valid value
+                continue
             rows[each] = ROWS.get(f"{title} {each}", ROWS.get(each))
             assert rows[each], f"{title} has a new parameter {each}: add a row"
         if rows:
@@ -228,7 +230,7 @@ def call(target, name, rows, /, **changed):
             named |= arguments[parameter.name]
         elif parameter.kind is parameter.KEYWORD_ONLY:
             named[parameter.name] = arguments[parameter.name]
-        else:
+        elif parameter.name != "refused":
             ordered.append(arguments[parameter.name])
     result = method(*ordered, **named)
     return result.commit() if isinstance(result, TxnBuilder) else result
@@ -383,9 +385,19 @@ def test_a_transaction_without_commit_is_reported(silent):
                 getattr(kv.txn().when(CONDITION), step)(PUT)
 
 
-def test_conditions_that_are_joined_by_and_are_reported():
-    with pytest.warns(RuntimeWarning, match="always true"):
-        assert (Compare.missing("a") and CONDITION) is CONDITION
+@pytest.mark.parametrize("part", [CONDITION, PUT], ids=["condition", "operation"])
+def test_boolean_operators_refuse_the_parts_of_a_transaction(part):
+    for joined in (lambda: part and part, lambda: part or part, lambda: not part):
+        with pytest.raises(TypeError, match="as a list"):
+            joined()
+
+
+async def test_a_delete_of_two_keys_is_refused(silent):
+    with Client(silent) as blocking:
+        async with AsyncClient(silent) as kv:
+            for delete in (kv.delete, blocking.delete, Op.delete):
+                with pytest.raises(TypeError, match="end="):
+                    await awaited(delete("ann", "zoe"))
 
 
 # ---- arguments with a meaning ----------------------------------------------------------------------------
@@ -398,7 +410,7 @@ async def test_none_and_etcds_empty_values_mean_no_restriction(kv):
     assert (await kv.get("a", revision=None, serializable=None, timeout_s=math.inf)).value == b"1"
     for limit in (None, 0, -1):
         assert [each.key for each in await kv.range(prefix=None, limit=limit)] == [b"a", b"b"]
-    assert await kv.delete("a", "") == 1
+    assert await kv.delete("a", end="") == 1
 
     # A watch accepts an iterator of filters, and an infinite or negative timeout.
     async with kv.watch("b", leave_out=iter(["put"])) as watch:
@@ -415,7 +427,7 @@ async def test_an_empty_key_does_not_widen_a_deletion_or_void_a_condition(kv):
     for client in (kv, kv.namespace("a")):
         for end in (None, "", "z", b"\0"):
             with pytest.raises(InvalidArgument, match="key is not provided"):
-                await client.delete("", end)
+                await client.delete("", end=end)
         with pytest.raises(InvalidArgument, match="key is not provided"):
             await client.txn([Compare.missing("").for_prefix()], [Op.delete(prefix="")])
     assert await kv.get("a")

@@ -215,7 +215,7 @@ async def test_delete_returns_the_number_of_deleted_keys(kv):
 
     assert await kv.delete("a1") == 1
     assert await kv.delete("a1") == 0
-    assert await kv.delete("b1", "b2") == 1  # the end is exclusive
+    assert await kv.delete("b1", end="b2") == 1  # the end is exclusive
 
 
 async def test_delete_returns_the_deleted_keys_on_request(kv):

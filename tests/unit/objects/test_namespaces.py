@@ -1,4 +1,4 @@
-"""Namespaces share objects, unless a program asks for its own."""
+"""A program chooses whether a namespace shares objects, or has its own."""
 
 import pytest
 
@@ -20,13 +20,16 @@ async def client(simulated_loop):
         yield client
 
 
-async def test_objects_are_shared_with_one_warning(client, caplog):
-    """All namespaces add to one cart. An explicit ``objects=False`` silences the warning."""
-    assert await client.namespace("a/", objects=False).object(Cart, "carts/1").add("bolt") == 1
-    assert "objects=True" not in caplog.text
-    for count, prefix in enumerate(("a/", "b/"), 2):
-        assert await client.namespace(prefix).object(Cart, "carts/1").add("bolt") == count
-    assert caplog.text.count("objects=True") == 1
+async def test_an_object_in_a_namespace_needs_a_choice(client):
+    for view in (client.namespace("a/"), client.namespace("a/").namespace("inner/")):
+        with pytest.raises(InvalidArgument, match="objects=True"):
+            view.object(Cart, "carts/1")
+
+
+async def test_with_objects_false_namespaces_share_their_objects(client):
+    a, b = (client.namespace(prefix, objects=False) for prefix in ("a/", "b/"))
+    for count, view in enumerate((a, b, a.namespace("inner/"), client), 1):
+        assert await view.object(Cart, "carts/1").add("bolt") == count
 
 
 async def test_with_objects_true_a_namespace_prefixes_object_names(client):

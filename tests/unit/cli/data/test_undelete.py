@@ -68,7 +68,7 @@ def test_without_yes_it_only_shows_the_plan_and_with_yes_it_keeps_newer_writes(s
 
 def test_lists_several_deletions_and_undoes_the_chosen_ones(store):
     store.put(a="1", b="1", c="1", d="1")
-    asyncio.run(store.client.delete("app/a", "app/c"))
+    asyncio.run(store.client.delete("app/a", end="app/c"))
     asyncio.run(store.client.delete("app/c"))
     asyncio.run(store.client.delete("app/d"))
 

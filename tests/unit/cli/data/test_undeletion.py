@@ -30,7 +30,7 @@ async def test_concurrent_writes_and_deletions_are_never_overwritten(client, mon
     # Revision 2 writes a to f, with a lease for c. Revision 3 deletes a to e and overwrites f.
     lease = await client.grant(600)
     await client.txn([], [Op.put(key, "old", lease=lease.id * (key == "c")) for key in "abcdef"])
-    await client.txn([], [Op.delete("a", "f"), Op.put("f", "wrong")])
+    await client.txn([], [Op.delete("a", end="f"), Op.put("f", "wrong")])
     async with Undeletion.between(client, b"", 2, 3) as undeletion:
         keys = await undeletion.plan(2, 3, overwritten=True, with_leases=True)
         assert {old.outcome for old in keys} == {KeyOutcome.RESTORE}

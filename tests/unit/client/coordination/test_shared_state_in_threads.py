@@ -70,7 +70,7 @@ async def test_threads_read_whole_transactions_while_keys_come_and_go(server):
             readers = [pool.submit(read) for _ in range(4)]
             for step in range(10):
                 puts = [Op.put(f"f/{step}/{number}", str(step)) for number in range(20)]
-                kv.txn([], [Op.delete("f/", f"f/{step}"), *puts])
+                kv.txn([], [Op.delete("f/", end=f"f/{step}"), *puts])
             eventually(lambda: "9/0" in view, "the last transaction")
             done.set()
         for reader in readers:

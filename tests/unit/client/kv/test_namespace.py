@@ -37,7 +37,7 @@ async def test_the_prefix_is_added_to_requests_and_removed_from_results(kv):
     assert [each.key for each in await view.range(prefix="b")] == [b"b"]
 
     # So do deletions.
-    gone = await view.delete("b", b"\0", prev_kv=True)
+    gone = await view.delete("b", end=b"\0", prev_kv=True)
     assert [each.key for each in gone.prev_kvs] == [b"b", b"c"]
     assert await view.delete(prefix="") == 1
     assert await names(kv) == [b"app", b"app/", b"app0"]

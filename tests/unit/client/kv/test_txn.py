@@ -52,7 +52,7 @@ def test_operations_are_encoded_as_request_messages():
     assert Op.range(prefix="k", **found).message.request_range == asked
 
     gone = pb.DeleteRangeRequest(key=b"a", range_end=b"c", prev_kv=True)
-    assert Op.delete("a", "c", prev_kv=True).message.request_delete_range == gone
+    assert Op.delete("a", end="c", prev_kv=True).message.request_delete_range == gone
 
     # Without a key, the error explains how to select all keys.
     for incomplete in (Op.delete, Op.range):
