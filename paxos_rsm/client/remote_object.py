@@ -67,13 +67,16 @@ class Object(Wrapper[AsyncObject[T]]):
 class EventWatch(Wrapper[AsyncEventWatch[E]]):
     """Reports each event of an object once, in order, for threads; see :class:`AsyncEventWatch`."""
 
+    def __init__(self, background: Background, watch: AsyncEventWatch[E]) -> None:
+        super().__init__(background, watch)
+        self.start()
+
     @property
     @described_by(AsyncEventWatch.position)
     def position(self) -> int:
         return self._async.position
 
     def __enter__(self) -> Self:
-        self.start()
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -17,6 +17,7 @@ from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.methods import Marked
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.util.arguments import checked_wait
+from paxos_rsm.util.watch_start import ImplicitStart
 
 E = TypeVar("E")
 
@@ -61,6 +62,7 @@ class AsyncEventWatch(Generic[E]):
         self._title = title
         self._after = after
         self._is_started = False
+        self._implicit_start = ImplicitStart()
         self._events: deque[E] = deque()
         self._reading = asyncio.Lock()
 
@@ -77,7 +79,7 @@ class AsyncEventWatch(Generic[E]):
         """Nothing to do: a watch costs something only while it waits."""
 
     async def start(self) -> None:
-        """Fixes the starting position. Called by ``async with`` and by the first :meth:`next`.
+        """Fixes the starting position. Called by ``async with``.
 
         :raises InvalidArgument: ``after`` lies beyond the object's last event.
         """
@@ -100,9 +102,13 @@ class AsyncEventWatch(Generic[E]):
         :raises DeadlineExceeded: no event arrived in time. The watch continues.
         :raises EventsLost: the servers no longer keep the next event. A new watch can resume after the error's
             ``position``.
+        :raises InvalidArgument: the watch has no ``after``, and the program has awaited something else without starting
+            it.
         """
         checked_wait(timeout_s)
         async with self._reading:
+            if self._after is None:
+                self._implicit_start.check()
             await self.start()
             try:
                 async with asyncio.timeout(timeout_s) as limit:

@@ -299,7 +299,12 @@ class HoldAttempt:
         if self.loss is None or self.is_released:
             return None
         log.warning("%s was lost before its block ended: %s", self.claim, self.loss)
-        return self._why_stopped() if raise_if_lost and error is None else None
+        if error is not None or not raise_if_lost:
+            return None
+        return LeaseLost(
+            f"{self.loss}. Another holder may have run beside this block; catch LeaseLost, or pass "
+            "raise_if_lost=False if the block fences its writes or handles the loss itself"
+        )
 
     def ask_to_stop(self) -> None:
         """Asks the work to stop. The hold stays valid until it is released or lost."""

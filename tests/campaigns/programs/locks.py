@@ -188,7 +188,7 @@ async def stand(cluster, numbers, office):
     async with cluster.client() as kv:
         lease = await kv.lease(TTL_S).grant() if random.random() < SHARED_SHARE else None
         while not office.stopping:
-            async with kv.election(LOCK, ttl_s=TTL_S, lease=lease) as election:
+            async with kv.election(LOCK, ttl_s=TTL_S, lease=lease, raise_if_lost=False) as election:
                 try:
                     token = await election.campaign(owner, timeout_s=PATIENCE_S)
                 except DeadlineExceeded:

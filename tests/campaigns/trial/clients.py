@@ -84,7 +84,7 @@ class TrialClients:
 
     async def _hold(self, holder, kv):
         """Writes under the lock without asking whether it is still held, and once more after its release."""
-        async with kv.lock(LOCK, ttl_s=TTL_S) as hold:
+        async with kv.lock(LOCK, ttl_s=TTL_S, raise_if_lost=False) as hold:
             key, token = hold.key, hold.fencing_token
             self.counts[Exercise.HOLDS] += 1
             self._holds[holder] = token, hold

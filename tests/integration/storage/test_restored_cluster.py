@@ -102,13 +102,15 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
 
 
 @pytest.mark.parametrize("uses", ["calls", "view and lock"])
-def test_a_wiped_cluster_with_the_same_id_is_followed_with_one_warning(new_cluster, caplog, uses):
+def test_a_wiped_cluster_with_the_same_id_is_refused_until_it_is_restored(
+    new_cluster, caplog, tmp_path, uses
+):
     cluster = new_cluster(1)
     cluster.start()
     with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
         kv.put("flags/old")
         if uses != "calls":
-            view, lock = kv.view("flags/"), kv.lock("job", ttl_s=600)
+            view, lock, watch = kv.view("flags/"), kv.lock("job", ttl_s=600), kv.watch("quiet")
             lock.acquire()
             kv.put("flags/watched")
             eventually(lambda: "watched" in view, "the view's watch")
@@ -118,18 +120,28 @@ def test_a_wiped_cluster_with_the_same_id_is_followed_with_one_warning(new_clust
         cluster.start()
         assert kv.get("flags/old")
         assert "replaced" not in caplog.text, "a restart is no new cluster"
+        backup = saved(cluster, tmp_path / "backup.db")
 
-        # A restart with an empty data directory.
+        # A restart with an empty data directory. The new store has a higher revision than the old one.
         cluster["n1"].kill()
         cluster["n1"].wipe()
         cluster.start()
-        write(cluster, "flags/new", 10)
+        write(cluster, "new", 10)
         if uses != "calls":
             assert lock.lost.wait(TIMEOUT_S)
-            eventually(lambda: list(view) == ["new"], "the keys of the new cluster")
-        assert not kv.get("flags/old")
-        eventually(lambda: caplog.text.count("none of its data") == 1, "one warning")
-        kv.put("k")
+            with pytest.raises(Compacted):
+                watch.next(TIMEOUT_S)
+        for call in (lambda: kv.get("flags/old"), lambda: kv.put("k"), kv.lock("job").acquire):
+            with pytest.raises(InvalidArgument, match="create a new client"):
+                call()
+        if uses != "calls":
+            assert list(view) == ["old", "watched"]
+
+        replace(cluster, backup)
+        assert kv.get("flags/old")
+        kv.put("flags/restored")
+        if uses != "calls":
+            eventually(lambda: list(view) == ["old", "restored", "watched"], "the restored keys")
 
 
 def test_a_wiped_cluster_with_another_id_is_refused(new_cluster):

@@ -14,6 +14,7 @@ from decimal import Decimal
 from itertools import islice
 from types import SimpleNamespace
 from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 
@@ -32,6 +33,8 @@ from paxos_rsm import (
     command,
     query,
 )
+from paxos_rsm.client.blocking import Watch
+from paxos_rsm.client.remote_object import EventWatch
 from tests.stage import settle, simulated
 from tests.unit.client.threads import run
 
@@ -284,15 +287,21 @@ def silent():
         assert not select.select([listener], [], [], 0)[0], "a request was sent"
 
 
+def make_unstarted(make, kv):
+    """Returns ``make(kv)``, but keeps a blocking watch from contacting a server."""
+    with patch.object(Watch, "start"), patch.object(EventWatch, "start"):
+        return make(kv)
+
+
 @pytest.mark.slow
 def test_the_blocking_client_refuses_each_invalid_argument(silent):
     accepted = []
     with Client(silent) as kv:
         for owner, make in OWNERS.items():
-            for name, rows in methods(owner, make(kv)):
+            for name, rows in methods(owner, make_unstarted(make, kv)):
                 for changed in changes(rows):
                     with suppress(InvalidArgument):
-                        call(make(kv), name, rows, **changed)
+                        call(make_unstarted(make, kv), name, rows, **changed)
                         accepted.append((owner, name, changed))
     assert accepted == []
 
@@ -369,11 +378,11 @@ async def test_mixing_blocking_and_async_syntax_raises_type_error(silent):
                 with pytest.raises(TypeError):
                     iter(make(kv))
                 with pytest.raises(TypeError):
-                    async with make(blocking):
+                    async with make_unstarted(make, blocking):
                         pass
                 for client in (kv, blocking):
                     with pytest.raises(TypeError):
-                        await make(client)
+                        await make_unstarted(make, client)
 
 
 def test_a_transaction_without_commit_is_reported(silent):

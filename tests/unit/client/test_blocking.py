@@ -21,6 +21,42 @@ from tests.unit.client.programs import in_thread
 from tests.unit.client.threads import run
 
 
+async def test_a_watch_without_a_block_reports_every_change_after_the_call(server):
+    def work(kv):
+        watch = kv.watch("job")
+        kv.put("job", "done")
+        assert watch.next(20).text == "done"
+
+    await run(server, work)
+
+
+def campaigning(kv):
+    election = kv.election("l")
+    election.campaign("ann")
+    return election
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda kv: kv.lock("l"),
+        lambda kv: kv.semaphore("l", 2),
+        lambda kv: kv.read_write_lock("l").read(),
+        lambda kv: kv.read_write_lock("l").write(),
+        campaigning,
+    ],
+    ids=["lock", "semaphore", "reader", "writer", "election"],
+)
+async def test_a_block_that_lost_its_hold_raises_by_default(server, make):
+    def work(kv):
+        with make(kv) as held:
+            kv.delete(held.key)
+            assert held.lost.wait(20)
+
+    with pytest.raises(LeaseLost, match="raise_if_lost=False"):
+        await run(server, work)
+
+
 async def test_a_loop_over_a_watch_may_call_the_client(server):
     def work(kv):
         with kv.watch(prefix="k") as watch:
@@ -162,7 +198,7 @@ async def test_a_lock_reports_the_loss_of_its_lease_and_can_be_acquired_again(se
 
 async def test_a_thread_that_hangs_loses_its_lock_after_max_hold_s(server):
     def work(kv):
-        with kv.lock("l", ttl_s=600, max_hold_s=0.01) as lock:
+        with kv.lock("l", ttl_s=600, max_hold_s=0.01, raise_if_lost=False) as lock:
             assert lock.lost.wait(20)
             with pytest.raises(LeaseLost, match="max_hold_s"):
                 lock.check()

@@ -99,7 +99,7 @@ def test_handwritten_blocking_methods_forward_all_arguments_to_the_async_client(
     async_client = kv._async = Mock()
     kv._background.run = lambda make: make()
     lease = Mock(Lease, _async="the lease")
-    options = {"ttl_s": 3, "raise_if_lost": True, "timeout_s": 2, "owner": "me", "max_hold_s": 9}
+    options = {"ttl_s": 3, "raise_if_lost": False, "timeout_s": 2, "owner": "me", "max_hold_s": 9}
 
     kv.lock("l", lease=lease, **options)
     kv.semaphore("s", 7, lease=lease, **options)
@@ -112,7 +112,7 @@ def test_handwritten_blocking_methods_forward_all_arguments_to_the_async_client(
         call.lock("l", lease="the lease", **options),
         call.semaphore("s", 7, lease="the lease", **options),
         call.read_write_lock("r", lease="the lease", **options),
-        call.election("e", ttl_s=4, lease="the lease", raise_if_lost=False),
+        call.election("e", ttl_s=4, lease="the lease", raise_if_lost=True),
         call.txn([condition], [one], [other], timeout_s=5),
     ]
 

@@ -8,7 +8,6 @@ from paxos_rsm import client
 from paxos_rsm.locking import kept_alive
 
 RELEASED = (
-    "async_client",
     "coordination.acquisition",
     "coordination.follower",
     "coordination.group",

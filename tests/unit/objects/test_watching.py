@@ -37,6 +37,18 @@ class Servers:
         return self._machines[self._asked % 2 if wait_s else 0].query(request)
 
 
+async def test_a_watch_that_may_have_missed_events_refuses_to_start_implicitly():
+    auction = AsyncObject(Servers(), Auction)
+    late, positioned = auction.watch(Auction.bids), auction.watch(Auction.bids, after=0)
+    with pytest.raises(DeadlineExceeded):
+        await auction.watch(Auction.bids).next(timeout_s=0)  # an immediate read may start it
+    await auction.bid("anna", 1)
+    await auction.watch(Auction.bids).start()  # lets the event loop turn, as a real call does
+    with pytest.raises(InvalidArgument, match="async with"):
+        await late.next(timeout_s=0)
+    assert (await positioned.next()).amount == 1
+
+
 async def test_each_event_comes_once_also_from_a_server_that_is_behind():
     auction = AsyncObject(Servers(behind=1), Auction)
     await auction.bid("anna", 1)
@@ -75,9 +87,10 @@ async def test_a_blocking_client_iterates_over_events():
     def next_bids(endpoints):
         with Client(endpoints) as client:
             auction = client.object(Auction)
-            with auction.watch(Auction.bids) as bids:
-                for amount in (1, 2):
-                    auction.call(Auction.bid, "anna", amount)
+            bids = auction.watch(Auction.bids)
+            auction.call(Auction.bid, "anna", 1)  # the watch has started without a block
+            with bids:
+                auction.call(Auction.bid, "anna", 2)
                 return next(bids), next(iter(bids))
 
     async with InProcessCluster(1, machine=Auction) as cluster:

@@ -39,7 +39,7 @@ async def test_the_next_candidate_leads_when_the_leader_resigns(stage):
 
 
 async def test_proclaim_changes_the_value_only_while_the_candidate_leads(stage):
-    async with stage.client() as kv, kv.election("e", ttl_s=60) as election:
+    async with stage.client() as kv, kv.election("e", ttl_s=60, raise_if_lost=False) as election:
         await election.campaign("one")
         await election.proclaim("two")
         found = await kv.get(election.key)

@@ -270,13 +270,50 @@ async def test_a_holder_whose_lease_expires_learns_of_it_and_the_waiter_takes_ov
 
 
 @pytest.mark.parametrize("raise_if_lost", [False, True])
-async def test_a_loss_inside_the_block_is_logged_and_raised_on_request(kv, stage, caplog, raise_if_lost):
+async def test_a_loss_inside_the_block_is_logged_and_raised_unless_declined(kv, stage, caplog, raise_if_lost):
     with pytest.raises(LeaseLost) if raise_if_lost else nullcontext():
         async with kv.lock("l", ttl_s=60, raise_if_lost=raise_if_lost) as lock:
             await expire(stage, lock.lease.id)
             assert await lock.lease.remaining() == 0  # the client now knows of the loss
 
     assert "'l' was lost before its block ended" in caplog.text
+
+
+HOLDS = {
+    "lock": lambda kv: kv.lock("l"),
+    "semaphore": lambda kv: kv.semaphore("l", 2),
+    "reader": lambda kv: kv.read_write_lock("l").read(),
+    "writer": lambda kv: kv.read_write_lock("l").write(),
+    "election": lambda kv: kv.election("l"),
+}
+
+
+@pytest.mark.parametrize("kind", HOLDS)
+@pytest.mark.parametrize("own_error", [None, KeyError])
+async def test_a_block_that_lost_its_hold_raises_its_own_error_or_lease_lost(kv, kind, own_error):
+    async def work():
+        async with HOLDS[kind](kv) as held:
+            if kind == "election":
+                await held.campaign("ann")
+            await kv.delete(held.key)
+            await held.lost.wait()
+            if own_error:
+                raise own_error
+
+    with pytest.raises(own_error or LeaseLost):
+        await work()
+
+
+async def test_a_decorated_call_that_lost_its_lock_raises(kv):
+    lock = kv.lock("l")
+
+    @lock
+    async def work():
+        await kv.delete(lock.key)
+        await lock.lost.wait()
+
+    with pytest.raises(LeaseLost, match="raise_if_lost=False"):
+        await work()
 
 
 async def test_a_waiter_whose_lease_expires_queues_again_with_a_new_lease(kv, stage):

@@ -63,7 +63,8 @@ async def test_decorated_calls_take_turns(kv, stage, has_lease):
 @simulated
 @pytest.mark.parametrize("has_lease", [False, True])
 async def test_a_task_that_lost_the_lock_never_sees_or_releases_the_next_hold(kv, has_lease):
-    lock, leave = kv.lock("l", lease=await kv.lease(60).grant() if has_lease else None), asyncio.Event()
+    lease = await kv.lease(60).grant() if has_lease else None
+    lock, leave = kv.lock("l", lease=lease, raise_if_lost=False), asyncio.Event()
     async with lock:
         following = await begin(stay(lock, leave))
         await kv.delete(lock.key)
@@ -240,7 +241,7 @@ async def test_threads_share_a_semaphore_and_pass_their_holds_to_helpers(server)
 @pytest.mark.slow
 async def test_a_thread_that_lost_the_lock_never_sees_the_next_token(server):
     def work(kv):
-        lock, entered, leave = kv.lock("l"), threading.Event(), threading.Event()
+        lock, entered, leave = kv.lock("l", raise_if_lost=False), threading.Event(), threading.Event()
 
         @lock
         def following():
@@ -588,7 +589,7 @@ async def token_from(lock):
 @simulated
 @pytest.mark.parametrize("way", ["owner", "child", "token", "stack"])
 async def test_the_release_of_a_lost_hold_cancels_the_refused_release(kv, stage, way):
-    semaphore = kv.semaphore("s", 2)
+    semaphore = kv.semaphore("s", 2, raise_if_lost=False)
     token = await semaphore.acquire()
     await kv.delete(semaphore.key)
     await semaphore.lost.wait()

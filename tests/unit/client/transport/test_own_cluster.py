@@ -56,6 +56,29 @@ async def test_a_client_follows_only_a_successor_that_has_replaced_its_cluster(
     )
 
 
+def founded(*members):
+    """Returns the ping response of a cluster that began empty."""
+    return pb.ReadResults(cluster_id=A, incarnations=members)
+
+
+def test_a_cluster_that_began_empty_is_refused_until_the_data_is_back():
+    cluster = OwnCluster()
+    assert not cluster.take_ping(founded(1, 2, 3))
+    for _ in range(2):
+        assert "create a new client" in cluster.take_ping(founded(4, 5, 6))
+    assert not cluster.take_ping(founded(1, 2, 3, 7))
+    assert cluster.replacements == 0
+
+
+def test_a_server_without_members_is_avoided_only_once_the_members_are_known():
+    cluster = OwnCluster(A)
+    assert not cluster.may_be_new(founded())
+    cluster.take_ping(founded(1))
+    assert cluster.may_be_new(founded())
+    assert not cluster.may_be_new(founded(1))
+    assert not cluster.may_be_new(server(B, A, members=()))
+
+
 def test_only_new_members_show_a_second_restore_with_the_same_id():
     cluster = OwnCluster()
     for members in ((), (1, 2), (1, 2, 3), (1, 2), ()):

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm import DeadlineExceeded, InvalidArgument
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.watches.watch import filters_of
-from tests.stage import simulated
+from tests.stage import settle, simulated
 
 pytestmark = simulated
 
@@ -25,6 +25,26 @@ async def test_a_watch_from_a_past_revision_replays_events_with_previous_values(
     assert watch.resume_revision == 2
     assert (await anext(watch)).value == b"1", "the first event starts the watch"
     await watch.close()
+
+
+@pytest.mark.parametrize("use", ["next", "next_batch", "request_progress", "__anext__"])
+async def test_a_watch_that_may_have_missed_changes_refuses_to_start_implicitly(kv, use):
+    watch = kv.watch("k")
+    await kv.put("k", "missed")
+    with pytest.raises(InvalidArgument, match="async with"):
+        await getattr(watch, use)()
+
+
+async def test_a_watch_that_is_read_at_once_or_has_a_start_revision_starts_implicitly(kv):
+    async def first_event():
+        return await anext(kv.watch("k"))
+
+    positioned = kv.watch("k", start_revision=1)
+    readers = [asyncio.create_task(first_event()), asyncio.create_task(kv.watch("k").next())]
+    await settle()
+    await kv.put("k", "new")
+    events = [*await asyncio.gather(*readers), await positioned.next()]
+    assert [event.text for event in events] == ["new"] * 3
 
 
 async def test_leave_out_filters_events_by_kind_and_invalid_arguments_are_refused(kv):
