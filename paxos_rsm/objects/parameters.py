@@ -101,17 +101,6 @@ class MethodParameters:
                 raise WrongValue(f"Missing required argument {name!r}")
         return receivers
 
-    def with_keywords(self, arguments: Sequence[Any], named: dict[str, Any]) -> CallArguments:
-        """Turns surplus positional arguments into the keyword-only arguments that are declared at those positions.
-
-        Python would refuse such a call, but existing programs rely on it. Returns any other call unchanged.
-        """
-        count = len(self._positional)
-        if not count < len(arguments) <= len(self._declared) or self._variadic:
-            return arguments, named
-        extra = {self._declared[at].name: arguments[at] for at in range(count, len(arguments))}
-        return (arguments, named) if extra.keys() & named else (arguments[:count], extra | named)
-
     def dump(self, arguments: Sequence[Any], named: dict[str, Any]) -> list[Any]:
         """Returns the content of each positional and then each keyword argument. Raises WrongValue."""
         contents = [*arguments, *named.values()]

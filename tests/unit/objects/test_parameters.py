@@ -28,16 +28,12 @@ def test_keywords_travel_by_name_and_the_server_supplies_fresh_defaults():
     assert result_of(8, 1) == [1, False, False, [8]]
 
 
-def test_a_positional_argument_for_a_keyword_only_parameter_travels_by_name():
-    assert result_of(7, 1, True) == [1, False, True, [7]]
-
-
 @pytest.mark.parametrize(
     ("arguments", "named", "word"),
     [
         ((), {"order": 7}, "order"),
         ((7, 1), {"days": 1}, "days"),
-        ((7, 1, True, 2), {}, "Extra"),
+        ((7, 1, True), {}, "Extra"),
         ((7, 1, True), {"dry_run": False}, "Extra"),
     ],
 )
