@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
 from paxos_rsm.machines.base import Caller, Position, Timeout
-from paxos_rsm.machines.internal import BeginStrict
 
 StateVersion: TypeAlias = tuple[int, int, int]
 """Names one state of an object: the ballot of the leader that computed it, and a number that this leader used once.
@@ -83,7 +82,3 @@ class EffectStateMachine(ABC):
     @abstractmethod
     def add_parts(self, parts: Sequence[bytes]) -> None:
         """Keeps parts of a large effect or form in the state, until the last one follows."""
-
-    @abstractmethod
-    def strict_notices(self) -> Sequence[BeginStrict]:
-        """Returns the timeouts that begin the strict rules, to log once all members know them. Empty afterwards."""

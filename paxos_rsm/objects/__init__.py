@@ -15,7 +15,7 @@
 
 Read ``replicated`` first: it has the public names. ``methods`` and ``definition`` read a class, and ``remote`` calls an
 object. ``codec`` encodes values, ``state`` stores the attributes, and ``machine`` runs a class on a server. ``replay``
-serves the logs, clients and servers of earlier releases.
+reads the logs and snapshots of earlier releases.
 
 These terms are used throughout the package:
 

@@ -81,8 +81,6 @@ class ObjectCopies:
 
     def __init__(self, objects: Machines) -> None:
         self.objects = objects
-        for machine in objects.values():
-            machine.local.may_drop_data = True  # the server has decided that already
 
     def update(self, request: RoundRequest, receive: Callable[[], bytes]) -> None:
         """Brings the copy to the applied state. ``receive`` returns the messages after the request."""

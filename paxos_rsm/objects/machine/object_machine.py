@@ -15,7 +15,6 @@ import msgspec
 
 from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
 from paxos_rsm.machines.effects import StateVersion, Work
-from paxos_rsm.machines.internal import BeginStrict
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.definition import definition_of
@@ -43,8 +42,6 @@ from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchW
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 MISSING = "that object does not exist"
-STRICT = 1 << 30
-"""Stands for a version in the notice that begins the strict rules (``replay/old_calls.py``)."""
 DECODE_CONDITIONAL = msgspec.msgpack.Decoder(tuple[StateVersion, int, StateVersion, bytes]).decode
 """An effect in the log: the version and the time from which it was computed, the version after it, and the Effect."""
 
@@ -366,7 +363,7 @@ class ObjectMachine(RunsRounds):
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
         journal, effect = self.stored.journal, DECODE_EFFECT(data)
         if effect.clears:
-            self.mark_deleted(in_snapshots=self.stored.rules.keeps_tombstones)
+            self.mark_deleted()
             self.changed_form_at = at.slot
             return RETURNED + b"%d" % at.slot
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
@@ -477,7 +474,7 @@ class ObjectMachine(RunsRounds):
         if not any(name in ("", each) for each in self.stored.quarantine.missed):
             return self.document(name)
         copy = type(self)(type(self.object)())
-        copy.name, copy.local.may_drop_data = self.name, True
+        copy.name = self.name
         copy.restore(self.snapshot())
         copy.apply_missed()
         return copy.document(name)
@@ -538,10 +535,10 @@ class ObjectMachine(RunsRounds):
         self.stored.clear()
         self._seen = None
 
-    def mark_deleted(self, *, in_snapshots: bool = True) -> None:
+    def mark_deleted(self) -> None:
         """Resets the state, and keeps leaders from creating the object again before its next command."""
         self.clear()
-        self.stored.is_deleted, self.stored.has_tombstone = True, in_snapshots
+        self.stored.is_deleted = self.stored.has_tombstone = True
 
     def size(self) -> tuple[int, int]:
         """Returns the number of objects, and an estimate of their memory in bytes."""
@@ -557,11 +554,6 @@ class ObjectMachine(RunsRounds):
 
     # ---- forms ---------------------------------------------------------------------------------------------
 
-    def is_own_form(self, number: int) -> bool:
-        """Whether ``number`` is the hash of this class's form, as this release or an earlier one computes it."""
-        local = self.local
-        return number == local.form.number or any(each.number == number for each in local.earlier_forms())
-
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
     ) -> Sequence[Timeout]:
@@ -576,7 +568,7 @@ class ObjectMachine(RunsRounds):
         *,
         is_alone: bool = True,
     ) -> Timeout:
-        """Returns a NewForm if all members have this class, or else the version. See ``next_notice``."""
+        """Returns a NewForm if this class may begin, or else the version. See ``next_notice``."""
         return next_notice(self.stored, self.name, timer, version, others, is_alone=is_alone)
 
     def _begin_form(self, data: bytes, slot: int) -> None:
@@ -592,9 +584,7 @@ class ObjectMachine(RunsRounds):
         stored.quarantine.missed = {name: [] for name in caught_up}
         if old.exists and stored.form.has_effects:
             self.changed_form_at = slot
-        if stored.rules.logs_all_initial_values and not old.rules.logs_all_initial_values:
-            # The initial values may differ, so the servers compare their whole states once.
-            stored.journal.checksum = crc32(self.digest(), stored.journal.checksum)
+        old.rules.end(stored.rules, stored.journal, self.digest)
         stored.journal.loans.clear()
         stored.caches.end_queries()
         if stored.rules.may_change_queries(old.rules):
@@ -645,19 +635,23 @@ class ObjectMachine(RunsRounds):
         return timer in self._owner(timer)[TIMERS]
 
     def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
-        """Applies notices: the time, a new form, the strict rules or a version. In old logs, it also fires timers."""
+        """Applies notices: the time and a new form. In old logs, it also begins versions and fires timers."""
         for timeout in timeouts:
             timer, armed = timeout
             if timer == CLOCK:
                 self.stored.journal.time_ms = max(self.stored.journal.time_ms, armed)
             elif isinstance(timeout, NewForm):
                 self._begin_form(timeout.form, at.slot)
-            elif timeout == (VERSION, STRICT):
-                self.stored.begin_strict()
-            elif timer == VERSION:
-                self.stored.begin_version(armed)
-            elif not self.stored.form.has_effects and self._is_due(timeout):
-                self._fire(timer, at)
+            elif not self.stored.form.has_effects:
+                self._time_out_without_effects(timeout, at)
+
+    def _time_out_without_effects(self, timeout: Timeout, at: Position) -> None:
+        if timeout.timer == VERSION:
+            from paxos_rsm.objects.replay.old_notices import apply_notice
+
+            apply_notice(self.stored, timeout.armed)
+        elif self._is_due(timeout):
+            self._fire(timeout.timer, at)
 
     def _is_due(self, timeout: Timeout) -> bool:
         """Whether a timeout still counts: its timer was neither cancelled nor renewed, and its time has come."""
@@ -679,14 +673,6 @@ class ObjectMachine(RunsRounds):
         return self.stored.calls.execute(self.object, [call], [(at.slot, at.index, timer)], by_timer=True)[0][
             :1
         ]
-
-    def strict_notices(self, timer: int = VERSION) -> Sequence[BeginStrict]:
-        """Returns the notice that begins the strict rules, if an old log still lacks it (see StrictStateMachine)."""
-        return (
-            ()
-            if self.stored.has_strict_notice or self.stored.form.has_effects
-            else (BeginStrict(timer, STRICT),)
-        )
 
     def _is_early(self, timer: int) -> bool:
         """Whether a timer is set for a time that the cluster's clock has not reached.

@@ -76,8 +76,7 @@ def replace_state(replicated: Replicated, document: Any, agreed: Collection[str]
     for name, value in retry_on_overflow(stored, definition, values, journal).items():
         shape, current = definition.shapes[name], state[name]
         if name in (TIMERS, LEASES):  # a folder tracks its timers through this container
-            if definition.clears_timers_on_load:
-                current.clear()  # a server on which the object is quarantined, or is not, has other timers
+            current.clear()  # a server on which the object is quarantined, or is not, has other timers
             current.update(values[name])
         elif isinstance(value, Events) and value.position < current.position:
             continue

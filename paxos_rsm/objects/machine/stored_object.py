@@ -14,7 +14,7 @@ from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects.json_state import TIMERS
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.forms import FIRST_VERSION, Form
+from paxos_rsm.objects.machine.forms import Form
 from paxos_rsm.objects.machine.local_class import LocalClass
 from paxos_rsm.objects.machine.quarantine import Quarantine
 from paxos_rsm.objects.machine.rounds import EffectPart
@@ -49,6 +49,7 @@ class StoredObject:
         self._decimal_context = getcontext().copy()
         self.quarantine = Quarantine()
         self.has_strict_notice = False
+        """Whether an old log has begun the strict rules (``replay/old_notices.py``)."""
         self.activate(NO_VERSION)
         self._adopt()
         self.journal.checksum = 0  # ignores initial values: a newer class may have more
@@ -115,21 +116,6 @@ class StoredObject:
         self.parts: list[EffectPart] = []
         """The first parts of a large effect or form."""
         self.quarantine.missed = {}
-
-    def begin_version(self, version: int) -> None:
-        """Applies the notice of a version. It counts only in the oldest logs, which have no form."""
-        if (old := self.form).content is None:
-            self.activate(max(old.version, version, FIRST_VERSION))
-            self._configure_journal()
-            if not old.exists:
-                self._convert(self.rules.conversions(old.rules, {}, self.journal))
-
-    def begin_strict(self) -> None:
-        """Applies the notice that begins the strict rules in an old log (``replay/old_calls.py``)."""
-        if self.form.exists and not self.journal.is_strict:  # only an object that exists is in snapshots
-            self.has_strict_notice = True
-            self._configure_journal()
-            self.caches.clear(self.object)
 
     def begin_form(self, form: Form, number: int, first: Mapping[str, list[bytes]], slot: int) -> None:
         """Switches to the next form, and converts the values. ``first`` has the logged initial values."""

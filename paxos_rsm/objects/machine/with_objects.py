@@ -29,13 +29,7 @@ import msgspec
 from paxos_rsm.errors import ConfigError, MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
 from paxos_rsm.machines.effects import Work
-from paxos_rsm.machines.internal import (
-    COLLIDING_LEASE,
-    ENDS_LEASE,
-    ENDS_OBJECT_TIMER,
-    NO_VERSION,
-    BeginStrict,
-)
+from paxos_rsm.machines.internal import COLLIDING_LEASE, ENDS_LEASE, ENDS_OBJECT_TIMER, NO_VERSION
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
 from paxos_rsm.machines.kv.permission_checks import refusal as denial
@@ -411,14 +405,6 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
             machine.announcement(timers, versions[timers], others, is_alone=False)
             for timers, machine in self._by_timer.items()
         ]
-
-    def strict_notices(self) -> Sequence[BeginStrict]:
-        """Returns the notices that switch objects with old logs to the strict rules.
-
-        It skips objects that some members lack, because the notice would stop those members.
-        """
-        existing = self._existing().items()
-        return [each for name, machine in existing for each in machine.strict_notices(_timer_base(name))]
 
     def _is_reserved(self, timer: int) -> bool:
         """Whether a timer number is in the range of an object. It rounds up to the highest number of a range."""

@@ -4,6 +4,8 @@ import sys
 from contextlib import ExitStack, closing
 from subprocess import PIPE, Popen
 
+import pytest
+
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.reader import Reader
 from tests.integration.waiting import eventually
@@ -43,14 +45,23 @@ def test_fresh_is_suggested_only_if_it_helps(tmp_path):
         assert reader.type("paxos-rsm submit 5").strip() == "5"
 
 
-def test_the_terminal_warns_when_an_edit_drops_an_attribute(tmp_path):
+def test_a_renamed_attribute_is_refused_and_keeps_its_data(tmp_path):
+    command = "paxos-rsm cluster --size 1 --object shop=examples.inventory:Inventory"
+    add = "paxos-rsm call shop add bolt 3 --command-timeout 1m"
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(2)[0])) as reader:
         source = tmp_path / "examples/inventory.py"
-        for attribute, warnings in (("stock", 0), ("stored", 1)):
-            source.write_text(source.read_text().replace("stock", attribute))
-            reader.start_cluster("paxos-rsm cluster --size 1 --object shop=examples.inventory:Inventory")
-            assert reader.type("paxos-rsm call shop add bolt 3 --command-timeout 1m") == "3\n"
-            assert min(1, reader.cluster_output.read_text().count("dropped")) == warnings
+        original = source.read_text()
+        reader.start_cluster(command)
+        assert reader.type(add) == "3\n"
+        reader.stop_cluster()
+
+        source.write_text(original.replace("stock", "stored"))
+        with pytest.raises(AssertionError, match=r"(?s)Retired\('stock'\).*--fresh"):
+            reader.start_cluster(command)
+
+        source.write_text(original)
+        reader.start_cluster(command)
+        assert reader.type(add) == "6\n"
 
 
 def test_the_crash_of_a_raw_machine_is_printed_once(tmp_path):

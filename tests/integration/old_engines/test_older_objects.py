@@ -6,10 +6,14 @@ import json
 import pytest
 
 from paxos_rsm import Client, Server, ServerConfig
+from tests.compatibility.object_log.classes import Cart
 from tests.compatibility.object_log.record import FOLDER, OBJECTS, state
+from tests.compatibility.object_log.record_three import ARCHIVE, CARTS, NAMES
 from tests.compatibility.record import unpack
-from tests.integration.clients import DEADLINE_S
+from tests.integration.clients import DEADLINE_S, client_at
 from tests.integration.raw import RawSession
+from tests.integration.upgrades.older_clusters import redirected
+from tests.integration.waiting import eventually, same_state
 
 
 def check(endpoint, expected):
@@ -45,3 +49,23 @@ def test_the_log_of_a_killed_server_gives_the_recorded_results_and_state(start, 
             await asyncio.to_thread(check, ports.endpoint, expected)
 
     asyncio.run(replay())
+
+
+@pytest.mark.parametrize("down", ["n1", "n3"])
+def test_objects_accept_commands_while_a_member_is_down_and_it_catches_up(down, tmp_path, new_cluster):
+    """Each cart has 11 bolts. The directory of n3 has only the first one."""
+    with ARCHIVE.open("rb") as archive:
+        unpack(archive, tmp_path)
+    cluster = redirected(new_cluster(3, directory=tmp_path, objects=CARTS))
+    running = [server for server in cluster if server.name != down]
+    for server in running:
+        server.start()
+    with client_at(*(server.endpoint for server in running)) as client:
+        assert [client.object(Cart, name).put("bolt", 100) for name in NAMES] == [111, 111]
+
+    cluster[down].start()
+    eventually(lambda: same_state(cluster), "equal states")
+    with client_at(cluster[down].endpoint) as client:
+        for name in NAMES:
+            assert client.object(Cart, name).state() == repr(({"bolt": 111}, []))
+    assert not any("level=error" in log for log in cluster.logs().values())

@@ -24,13 +24,17 @@ def check_fetches_snapshot(late, *others):
     eventually(lambda: "installed a snapshot" in late.log(), "snapshot from the others")
 
 
-def started(cluster):
-    """Starts servers as the same members, on other ports."""
+def redirected(cluster):
+    """Lets servers start as the same members, on other ports."""
     members = (cluster.directory / "initial-cluster").read_text()
     for server in cluster:
         others = [f"{other.name}={other.peer_url}" for other in cluster if other is not server]
         server.flags += ["--initial-cluster", members, "--peer-dial-urls", ",".join(others)]
-    cluster.start()
+    return cluster
+
+
+def started(cluster):
+    redirected(cluster).start()
     return cluster
 
 

@@ -8,6 +8,7 @@ from inspect import stack
 from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.old_notices import STRICT
 from paxos_rsm.objects.state import shapes
 from tests.unit.objects.rounds import AT, call  # noqa: F401
 
@@ -60,10 +61,14 @@ def interrupt():
     signal.raise_signal(signal.SIGUSR2)
 
 
+BEGIN_STRICT = Timeout(VERSION, STRICT)
+"""The notice with which earlier releases began the strict rules."""
+
+
 def strict(cls):
     """Returns a machine whose log has begun the strict rules."""
     machine = lenient(cls)
-    machine.time_out(machine.strict_notices(), AT)
+    machine.time_out([BEGIN_STRICT], AT)
     return machine
 
 

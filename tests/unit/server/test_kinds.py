@@ -115,7 +115,7 @@ def test_simulate_looks_only_for_reserved_names():
 class Ordinary(Tally):
     """Its names have a meaning in the machines of this package."""
 
-    call_counts = object = objects = formed = exists = packing_error = is_own_form = awaits_own_version = True
+    call_counts = object = objects = formed = exists = packing_error = awaits_own_version = True
 
     def begin_query(self, request):
         return b"a helper"
@@ -132,7 +132,7 @@ async def test_a_raw_machine_may_use_the_names_of_other_kinds():
 @simulated
 async def test_a_service_may_use_the_names_of_objects():
     class Strict(Till):
-        def strict_notices(self):
+        def needs_effect(self, work):
             raise AssertionError("the server has called a helper")
 
     async with staged(Strict()) as stage:

@@ -11,6 +11,7 @@ from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.recipes import Semaphore
 from tests.unit.objects.machine.class_with_constants import compile_shop
+from tests.unit.objects.places import BEGIN_STRICT
 from tests.unit.objects.rounds import AT, as_released, begun, call, effects_of, proposal
 
 READS = ["self.LIMIT", "Shop.LIMIT", "type(self).LIMIT", "self.of_class()", "limit_of(self)"]
@@ -86,7 +87,7 @@ def test_a_cache_does_not_keep_the_earlier_value(shop, writer):
     """``sell`` returns the limit that it read through a cache, and the number of events."""
     first = proposal(writer(ObjectMachine(shop("1", read="cached_limit()")())), None)
     machine = ObjectMachine(shop("2", read="cached_limit()")())
-    machine.time_out([first, *machine.strict_notices()], AT)
+    machine.time_out([first, BEGIN_STRICT], AT)
     assert call(machine, "sell") == repr(("1", 1))
     machine.time_out([proposal(machine)], AT)  # activates LIMIT = 2
     assert call(machine, "sell") == repr(("2", 2))

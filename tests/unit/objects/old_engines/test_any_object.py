@@ -120,7 +120,7 @@ def next_version(cls):
 def tolerant_machine(cls):
     """Returns a machine that skips the new attributes in a peer's snapshot, as releases without forms did."""
     machine = ObjectMachine(cls())
-    machine.local.may_drop_data = True
+    machine.local.check_lacking = lambda _: None
     return machine
 
 

@@ -50,7 +50,7 @@ def test_a_state_of_a_release_without_forms_gets_one_when_all_servers_agree():
     for machine in (old, new):
         machine.time_out([Timeout(VERSION, 1)], AT)
     [without] = new.announcements({VERSION: 1}, lambda: {VERSION: {0, old.forms[VERSION]}})
-    assert without == proposal(new, old, None) == Timeout(VERSION, 1)
+    assert without == Timeout(VERSION, 1)
 
     # All servers agree, so the form is logged, and only once.
     new.time_out([proposal(new, old)], AT)

@@ -14,6 +14,7 @@ from paxos_rsm.objects.state.nesting import NESTING_MAX
 from paxos_rsm.objects.state.stack import retry_on_overflow
 from tests.unit.objects.places import (
     AT,
+    BEGIN_STRICT,
     call,
     everywhere,
     lenient,
@@ -86,7 +87,7 @@ def test_a_deeper_value_of_an_earlier_release_stays_readable_but_cannot_be_store
     machine = lenient(Forum)
     with recursion_limit(5_000):
         call(machine, "post", 1_200)
-    machine.time_out(machine.strict_notices(), AT)
+    machine.time_out([BEGIN_STRICT], AT)
     assert everywhere(lambda: restored(machine).digest()) == machine.digest()
     assert retry_on_overflow(call(machine, "read").__eq__, replies(1_200))
     with pytest.raises(CommandFailed):

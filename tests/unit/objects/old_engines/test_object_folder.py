@@ -21,6 +21,6 @@ def test_a_newer_class_creates_objects_with_the_old_initial_values():
         (1, "new")
     ] * 2
     assert old.running_digest() == new.running_digest()
-    old.local.may_drop_data = True
+    old.local.check_lacking = lambda _: None  # as in the releases without forms
     old.restore(new.snapshot())  # a server that has not been upgraded yet
     assert call(old, "b", "add", "bolt") == 2

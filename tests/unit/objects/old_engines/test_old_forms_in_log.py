@@ -9,6 +9,7 @@ from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.local_class import LastRun
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.stored_object import FORMED
@@ -196,7 +197,7 @@ def test_a_state_of_a_release_without_forms_gets_one_when_all_servers_agree():
     for machine in (old, new):
         machine.time_out([Timeout(VERSION, 1)], AT)
     [without] = new.announcements({VERSION: 1}, lambda: {VERSION: {0, old.forms[VERSION]}})
-    assert without == proposal(new, old, None) == Timeout(VERSION, 1)
+    assert without == Timeout(VERSION, 1)
 
     # All servers agree, so the form is logged, and only once.
     new.time_out([proposal(new, old)], AT)
@@ -250,7 +251,7 @@ def test_a_timer_of_a_renamed_command_is_refused_or_logged_as_an_error(caplog):
     [timer] = old.take_timers()
     with pytest.raises(MachineFailed, match=r"Jobs._ring is missing"):
         renamed.restore(old.snapshot())
-    renamed.local.accepts_changes = True
+    renamed.local.last_run = LastRun(accepts_changes=True)
     with caplog.at_level(logging.ERROR):
         renamed.restore(old.snapshot())
         renamed.time_out([Timeout(timer.timer, timer.armed)], AT)

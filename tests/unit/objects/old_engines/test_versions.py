@@ -86,7 +86,7 @@ def test_a_new_version_of_a_class_can_add_events():
         machine.apply(b"open\0\x90", AT)
     assert old.running_digest() == new.running_digest()
     newest.restore(old.snapshot())
-    old.local.may_drop_data = True
+    old.local.check_lacking = lambda _: None  # as in the releases without forms
     old.restore(new.snapshot())
 
     # In version 2, `open` sends an event.
