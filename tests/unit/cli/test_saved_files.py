@@ -16,6 +16,7 @@ IMPORTS = {
     "keys.env": '# keys\na="café"\nb="2"\n',
 }
 STORED = {b"a": "café".encode(), b"b": b"2"}
+SCRIPTS = {"shell": 'put a "café"\nput b 2\n', "txn": '\nput a "café"\nput b 2\n\n\n'}
 HISTORY = '{"process": "ann", "op": "write", "input": "café", "call": 1, "return": 2, "status": "ok"}\n'
 
 
@@ -60,3 +61,34 @@ def test_dumps_and_histories_in_other_encodings_are_refused(tmp_path, save, word
 @pytest.mark.parametrize("save", [*READABLE, LONE_CR])
 def test_a_history_ignores_a_mark_and_line_endings(tmp_path, save):
     assert read_history(saved(tmp_path, "file", save(HISTORY * 2))) == read_history([HISTORY] * 2)
+
+
+@pytest.mark.parametrize("command", SCRIPTS)
+@pytest.mark.parametrize("save", READABLE)
+def test_a_script_ignores_a_mark_and_crlf(server, command, save):
+    assert run(command, stdin=save(SCRIPTS[command])).exit_code == 0
+    assert values(server) == STORED
+
+
+@pytest.mark.parametrize("command", SCRIPTS)
+@pytest.mark.parametrize(("save", "word"), [*UNREADABLE, (*LONE_CR.values, "lone CR")])
+def test_a_script_in_another_encoding_is_refused(server, command, save, word):
+    assert word in refused(command, stdin=save(SCRIPTS[command]), code=3)
+    assert not values(server)
+
+
+@pytest.mark.parametrize("command", SCRIPTS)
+@pytest.mark.parametrize(("typed", "word"), [("“café”", "curly quote"), ('\xa0"café"', "no-break space")])
+def test_a_script_refuses_a_character_that_only_looks_like_a_quote_or_a_space(server, command, typed, word):
+    script = SCRIPTS[command].replace('"café"', typed)
+    result = run(command, stdin=script.encode())
+    assert result.exit_code != 0
+    assert word in result.stderr
+    assert b"a" not in values(server)
+    assert run(command, stdin=SCRIPTS[command].replace("café", "“a\xa0b”").encode()).exit_code == 0
+    assert values(server)[b"a"] == "“a\xa0b”".encode()
+
+
+@pytest.mark.parametrize(("save", "word"), UNREADABLE)
+def test_a_password_in_another_encoding_is_refused(server, save, word):
+    assert word in refused("user", "add", "ann", stdin=save("sécret\n"), code=3)

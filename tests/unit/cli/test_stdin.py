@@ -1,4 +1,4 @@
-"""Reading lines from standard input. Invalid UTF-8 becomes surrogates."""
+"""Reading lines from standard input."""
 
 import io
 import os
@@ -15,7 +15,7 @@ async def test_lines_arrive_one_by_one(monkeypatch):
     with os.fdopen(reader) as stdin, os.fdopen(writer, "wb", buffering=0) as pipe:
         monkeypatch.setattr(sys, "stdin", stdin)
         lines = arriving_lines()
-        for line, shown in ((b"one\r\n", "one"), (b"\xff\n", "\udcff"), (b"\n", "")):
+        for line, shown in ((b"one\r\n", "one"), (b"\xc3\xa9\n", "é"), (b"\n", "")):
             pipe.write(line)
             assert await anext(lines) == shown
         pipe.write(b"the last, without a line break")
@@ -24,13 +24,13 @@ async def test_lines_arrive_one_by_one(monkeypatch):
 
 
 async def test_a_file_is_standard_input_too(monkeypatch, tmp_path):
-    (tmp_path / "lines").write_bytes(b"a\r\n\xffb\n\nc")
+    (tmp_path / "lines").write_bytes(b"a\r\n\xc3\xa9b\n\nc")
     with (tmp_path / "lines").open() as file:
         monkeypatch.setattr(sys, "stdin", file)
-        assert [line async for line in arriving_lines()] == ["a", "\udcffb", "", "c"]
+        assert [line async for line in arriving_lines()] == ["a", "éb", "", "c"]
     with (tmp_path / "lines").open() as file:
         monkeypatch.setattr(sys, "stdin", file)
-        assert list(text_lines()) == ["a", "\udcffb", "", "c"]
+        assert list(text_lines()) == ["a", "éb", "", "c"]
 
 
 @pytest.mark.slow
