@@ -77,8 +77,19 @@ def test_a_script_in_another_encoding_is_refused(server, command, save, word):
     assert not values(server)
 
 
-@pytest.mark.parametrize("command", SCRIPTS)
-@pytest.mark.parametrize(("typed", "word"), [("“café”", "curly quote"), ('\xa0"café"', "no-break space")])
+def test_a_transaction_takes_a_no_break_space_between_words_for_a_space(server):
+    assert run("txn", stdin=SCRIPTS["txn"].replace(" ", "\xa0").encode()).exit_code == 0
+    assert values(server) == STORED
+
+
+@pytest.mark.parametrize(
+    ("command", "typed", "word"),
+    [
+        ("shell", "“café”", "curly quote"),
+        ("txn", "“café”", "curly quote"),
+        ("shell", '\xa0"café"', "no-break space"),
+    ],
+)
 def test_a_script_refuses_a_character_that_only_looks_like_a_quote_or_a_space(server, command, typed, word):
     script = SCRIPTS[command].replace('"café"', typed)
     result = run(command, stdin=script.encode())

@@ -136,8 +136,9 @@ def test_interactive_mode_prints_a_prompt_for_each_section(filled):
     assert result.stdout == headings + "SUCCESS\n\na\n1\n"
 
 
-def test_raw_and_escaped_bytes_are_stored_unchanged(filled):
-    assert run("txn", stdin=b'\nput k \xff\nput l "\\xfe"\n\n\n').exit_code == 0
+def test_bytes_that_are_not_utf_8_need_an_escape(filled):
+    assert "line 2 is not UTF-8" in run("txn", stdin=b"\nput k \xff\n\n\n").stderr
+    assert run("txn", stdin=b'\nput k "\\xff"\nput l "\\xfe"\n\n\n').exit_code == 0
     assert (stored(filled)[b"k"].value, stored(filled)[b"l"].value) == (b"\xff", b"\xfe")
 
 
