@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from paxos_rsm.cli.connect import run
+from paxos_rsm.cli.data.arguments import all_option
 from paxos_rsm.cli.data.kv import complete_key
 from paxos_rsm.cli.data.undeletion import Deletion, KeyOutcome, OldKey, Undeletion
 from paxos_rsm.cli.failures import Failure, describe
@@ -53,7 +54,8 @@ class _Request:
 
 
 @subcommand("undelete")
-@click.argument("prefix", shell_complete=complete_key)
+@click.argument("prefix", required=False, shell_complete=complete_key)
+@all_option("Restore keys with any prefix.")
 @option(
     "--rev N",
     "Restore the keys that existed at this revision. [default: the one before the deletion]",
@@ -71,7 +73,7 @@ class _Request:
     "Also restore keys whose lease still exists, and reattach them to it. Do not use this for locks.",
 )
 @option("-y --yes", "Write the keys. Without this flag, the command only shows what it would do.")
-def undelete(settings: GlobalOptions, /, prefix: str, **flags: Any) -> None:
+def undelete(settings: GlobalOptions, /, prefix: str | None, select_all: bool, **flags: Any) -> None:
     """Restore deleted keys that start with PREFIX, without undoing later writes.
 
     The command finds the deletion in the history, which reaches back to the last compaction. If there are several
@@ -84,7 +86,11 @@ def undelete(settings: GlobalOptions, /, prefix: str, **flags: Any) -> None:
       paxos-rsm undelete app/ --rev 41 --yes          all keys of revision 41 that were deleted since
       paxos-rsm undelete app/ --rev 41 --until 57 --overwritten --yes
     """
-    request = _Request(os.fsencode(prefix), **flags)
+    if select_all and prefix:
+        raise click.UsageError("--all restores keys with any prefix: PREFIX cannot be given")
+    if not select_all and not prefix:
+        raise click.UsageError("PREFIX is missing or empty. To restore keys with any prefix, give --all")
+    request = _Request(os.fsencode(prefix or ""), **flags)
     if request.overwritten and not (request.revision and request.until):
         raise click.UsageError(
             "--overwritten needs --rev and --until, the revision before the mistake and its last one; "

@@ -127,7 +127,7 @@ def test_needs_only_the_permissions_for_the_prefix(store):
         type_in(f"user grant-role {user} {user}")
     type_in("auth enable")
     reader, writer = "--user=reader:secret", "--user=writer:secret"
-    assert "permission denied" in store.undelete("", writer, code=1)
+    assert "permission denied" in store.undelete("--all", writer, code=1)
     assert "to bring back: 1" in store.undelete("app/", reader)
     assert "permission denied" in store.undelete("app/", "--yes", reader, code=1)
     assert "brought back: 1" in store.undelete("app/", "--yes", writer)
@@ -205,7 +205,7 @@ def test_suggests_a_compaction_that_frees_enough(store):
 def test_control_characters_in_keys_are_escaped(store):
     asyncio.run(store.client.put(b"\xff\x1b[2J\n", b"\0"))
     asyncio.run(store.client.delete(prefix=""))
-    assert "  \\xff\\x1b[2J\\n\n" in store.undelete("")
+    assert "  \\xff\\x1b[2J\\n\n" in store.undelete("--all")
     assert shown("undelete", "\udcff", "--yes")["restored"] == [{"key": "/xtbMkoK"}]  # the key in base64
     assert stored(store.server)[b"\xff\x1b[2J\n"].value == b"\0"
 
@@ -220,3 +220,12 @@ def test_refuses_revisions_that_make_no_sense(store):
             "undelete a --rev 3 --overwritten": "needs --rev and --until",
         }
     )
+
+
+def test_an_empty_prefix_restores_nothing(store):
+    store.put(a="1")
+    asyncio.run(store.client.delete("app/a"))
+    for words in ([""], [], ["app/", "--all"]):
+        assert "--all" in store.undelete(*words, "--yes", code=128)
+    assert store.values() == {}
+    assert "brought back: 1" in store.undelete("", "--all", "--yes")
