@@ -241,7 +241,8 @@ class _RevisionReplay:
             raise _Contradiction(
                 f"{reason}, and no operation of unknown outcome can have made"
                 f" {f'revision {at}' if unfillable is not None else f'more than {len(unknown)} of them'}: a write took"
-                " effect twice, a failed write took effect, or the history is not complete",
+                " effect twice, a failed write took effect, or the history is not complete. If the store was restored,"
+                " check only later operations, and set initial_revision",
                 *self._evidence(at),
             )
         for at, ops in by_gap.items():
@@ -358,7 +359,9 @@ class _RevisionReplay:
 
     def _evidence(self, revision: int) -> list[Operation]:
         """Returns an operation at or after this revision, which proves that it exists. The list may be empty."""
-        later = range(revision, self.last + 1)
+        later = sorted(
+            at for at in {*self.shown, *self.writes} if at >= revision
+        )  # a restore skips trillions
         seen = next((op for at in later for op in self.shown.get(at, ())), None)
         seen = seen or next((self.writes[at] for at in later if at in self.writes), None)
         return [] if seen is None else [seen]

@@ -11,6 +11,7 @@ which ones have expired. The notes survive a restart (``revision_notes.py``).
 
 import re
 from collections import deque
+from collections.abc import Callable
 from enum import Enum
 
 from paxos_rsm.errors import ConfigError
@@ -77,13 +78,18 @@ class AutoCompaction:
             notes.popleft()
         return notes[0][1] if notes[0][0] <= now_ms - self._retention else 0
 
-    def observe(self, now_ms: int, revision: int, compacted_revision: int) -> int | None:
-        """Returns the revision at which to compact now, or None. ``now_ms`` is from any monotonic clock."""
+    def observe(
+        self, now_ms: int, revision: int, compacted_revision: int, revision_before: Callable[[int], int]
+    ) -> int | None:
+        """Returns the revision at which to compact now, or None. ``now_ms`` is from any monotonic clock.
+
+        ``revision_before`` goes back by a number of revisions, and does not count those that a restore has skipped.
+        """
         expired = self.note(now_ms, revision)
         if self._next_ms is not None and now_ms < self._next_ms:
             return None
         if self._mode is CompactionMode.PERIODIC and not expired:
             return None
         self._next_ms = now_ms + self._every_ms
-        target = revision - self._retention if self._mode is CompactionMode.REVISION else expired
+        target = revision_before(self._retention) if self._mode is CompactionMode.REVISION else expired
         return target if target > max(compacted_revision, 1) else None

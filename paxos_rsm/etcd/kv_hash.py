@@ -25,7 +25,7 @@ RECORD = Struct(">IIqqqq")
 
 def revision_error(machine: KeyValueMachine, revision: int) -> KvError | None:
     """Returns the error for a hash at ``revision``, or None. 0 or less means the newest."""
-    if 0 < revision < machine.compacted_revision:
+    if 0 < revision < machine.compacted_revision or machine.gap_around(revision):
         return COMPACTED
     if revision > machine.revision:
         return FUTURE_REVISION

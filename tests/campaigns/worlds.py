@@ -25,6 +25,7 @@ from paxos_rsm.lab.world.program import program_simulator
 from paxos_rsm.lab.world.program_run import ProgramRun
 from tests.campaigns.programs import examples
 from tests.campaigns.programs.cancellations import cancellations
+from tests.campaigns.programs.disasters import disasters
 from tests.campaigns.programs.gateway import gateway
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
@@ -57,7 +58,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal, declared_journal, rollout),
+        *(barriers, groups, updates, views, journal, declared_journal, rollout, disasters),
         *(
             examples.cashier,
             examples.worker,
@@ -77,6 +78,8 @@ CHANGES = {"locks": {"drift": 0}, "object_leases": {"drift": 0}}
 """If clocks run at different speeds, two processes may both believe for a moment that they hold a lock."""
 CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"drift": 0, "clocks": 0}}
 CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}}
+CHANGES |= {"disasters": {"drift": 0, "clocks": 0, "bit-rot": 0}}
+"""The jump needs clocks that do not go back between restores, and a rescue needs an intact disk."""
 
 
 async def quietly(program, world, work_s=WORK_S):

@@ -30,7 +30,7 @@ def test_a_mirror_moves_a_busy_cluster_from_etcd_to_ours(tmp_path: Path) -> None
     def from_backup(file: Path) -> LocalCluster:
         cluster = LocalCluster(3)
         for server in cluster:
-            restore(cluster, server, file)
+            restore(cluster, server, file, "--bump-revision", "0")
         return cluster
 
     with RealEtcd() as etcd:
@@ -112,7 +112,13 @@ def test_a_mirror_copies_the_largest_requests_from_an_etcd_that_has_lost_a_membe
     with RealEtcd(3, "--max-txn-ops=1000") as etcd:
         source, cluster = etcdctl_at(*etcd.endpoints[1:]), LocalCluster(1)
         source("put", "a", "1", PATIENT)
-        restore(cluster, cluster["n1"], saved(etcdctl_at(etcd.endpoints[0]), tmp_path / "backup.db"))
+        restore(
+            cluster,
+            cluster["n1"],
+            saved(etcdctl_at(etcd.endpoints[0]), tmp_path / "backup.db"),
+            "--bump-revision",
+            "0",
+        )
         asyncio.run(reach_limits(etcd.endpoints, 1_000))
         os.kill(etcd.pids[0], signal.SIGKILL)
         with cluster:
@@ -156,7 +162,7 @@ def test_a_mirror_works_between_clusters_with_access_control(tmp_path: Path) -> 
         source, cluster = etcdctl_at(*etcd.endpoints), LocalCluster(1)
         for line in ("user add root:secret", "user grant-role root root", *READER, "auth enable"):
             source(*line.split())
-        restore(cluster, cluster["n1"], saved(source, tmp_path / "backup.db", *ROOT))
+        restore(cluster, cluster["n1"], saved(source, tmp_path / "backup.db", *ROOT), "--bump-revision", "0")
         source(*ROOT, "put", "a", "1")
         users = ("--user", "root:secret", "--dest-user", "root:secret")
         with cluster, running("mirror", *users, *cluster.endpoints, endpoints=source.endpoints) as mirror:

@@ -36,7 +36,7 @@ def our_servers(backup: Path) -> Iterator[Etcdctl]:
     """Starts three servers from a backup."""
     cluster = LocalCluster(3)
     for server in cluster:
-        restore(cluster, server, backup)
+        restore(cluster, server, backup, "--bump-revision", "0")
     with cluster:
         yield etcdctl_at(*cluster.endpoints)
 

@@ -209,7 +209,7 @@ def test_a_cluster_moves_from_an_external_etcd_while_it_is_used(tmp_path):
             wait_for_writes()
             backup = saved(etcdctl_at(*etcd.endpoints), tmp_path / "etcd.db")
             for server in cluster:
-                restore(cluster, server, backup)
+                restore(cluster, server, backup, "--bump-revision", "0")
             with running(
                 "mirror", "--refuse-writes", ",".join(cluster.endpoints), endpoints=etcd.endpoints
             ) as mirror:

@@ -125,7 +125,7 @@ class _LiveMapping(Mapping[str, T]):
 
     @property
     def revision(self) -> int:
-        """Store revision that the view reflects. It decreases only after a restore from a backup."""
+        """Store revision that the view reflects. It decreases only after a restore with ``--bump-revision``."""
         return self.snapshot().revision
 
     @property

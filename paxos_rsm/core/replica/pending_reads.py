@@ -97,8 +97,12 @@ class PendingReads:
                 group.index = grant.index
                 self.granted.append(group)
 
-    def serve(self, applied_slot: Slot) -> None:
-        """Completes the reads whose index has been applied. The first one shows that this server has caught up."""
+    def serve(self, applied_slot: Slot, *, must_jump: bool = False) -> None:
+        """Completes the reads whose index has been applied. The first one shows that this server has caught up.
+
+        While the state ``must_jump``, they keep waiting. A cache that loaded the revision of the backup would take
+        the lost revisions of its own clients for future ones.
+        """
         granted, self.granted = self.granted, []
         for group in granted:
             if group.index > applied_slot:
@@ -107,6 +111,9 @@ class PendingReads:
             if not self.has_caught_up:
                 self.has_caught_up = True
                 self._on_caught_up()
+            if must_jump:
+                self.granted.append(group)
+                continue
             for done in group.reads:
                 done(applied_slot)
 

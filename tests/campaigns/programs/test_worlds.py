@@ -10,7 +10,18 @@ SEED = 12
 
 
 @pytest.mark.parametrize(
-    "name", ["store", "members", "gateway", "watches", "leases", "locks", "object_leases", "narrow_link"]
+    "name",
+    [
+        "store",
+        "members",
+        "gateway",
+        "watches",
+        "leases",
+        "locks",
+        "object_leases",
+        "narrow_link",
+        "disasters",
+    ],
 )
 def test_what_clients_see_under_faults_is_right(name):
     failures = play([name], [SEED], work_s=2.5).failures

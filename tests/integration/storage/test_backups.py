@@ -47,7 +47,7 @@ def test_a_new_cluster_begins_with_the_state_of_the_old_one(new_cluster, backup)
     with client_at(*cluster.endpoints) as client:
         assert client.get("key/0000").value == b"changed"
         assert client.get("key/0049").value == b"value 49"
-        assert client.put("key/new", "n").revision == KEYS + 3
+        assert client.put("key/new", "n").revision > 10**15, "the store has jumped to the time of day"
         assert client.get("key/0000", revision=KEYS + 1).value == b"value 0"
     # There is no snapshot yet, so the state comes from the backup and the log after it.
     cluster["n3"].restart(kill=True)

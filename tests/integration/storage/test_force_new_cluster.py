@@ -46,27 +46,22 @@ def test_the_surviving_server_continues_alone(new_cluster):
     assert "Lost is everything that the others decided without it" in expected
     assert "Error: nothing was changed." in expected
 
-    # With --yes, it becomes a cluster of one that has the data.
-    before = list(server.flags)
-    server.flags += [FORCE, "--yes"]
+    # With --yes, the command makes a cluster of one that has the data, and exits.
+    assert "usual settings" in said("server", *server.command_line(), FORCE, "--yes")
     server.start()
     eventually(lambda: leads(server), "n1 leading alone")
     status = server.status()
     assert [member.name for member in status.members] == ["n1"]
     with client_at(server.endpoint) as client:
         assert client.get("key/49").value == b"value 49"
-        client.put("key/new", "n")
-    # A supervisor may start it with the same flags again. Then --force-new-cluster changes nothing.
-    server.kill()
+        assert client.put("key/new", "n").revision > 10**15, "the store has jumped to the time of day"
+        assert client.get("key/00", revision=2).value == b"value 0"
+        with pytest.raises(Compacted):
+            client.get("key/00", revision=52)
+    server.terminate()
+    assert "changes nothing" in said("server", *server.command_line(), FORCE, "--yes", "--bump-revision", "0")
     server.start()
     eventually(lambda: leads(server), "n1 leading again")
-    assert server.status().cluster_id == status.cluster_id
-    assert "--force-new-cluster changes nothing" in server.log()
-    # Now without the flags, as recommended.
-    server.terminate()
-    server.flags[:] = before
-    server.start()
-    eventually(lambda: leads(server), "n1 leading without the flags")
     assert (server.status().cluster_id, server.status().incarnation) == (
         status.cluster_id,
         status.incarnation,
@@ -97,17 +92,25 @@ def test_a_bump_keeps_the_objects_and_also_works_in_a_cluster_of_one(new_cluster
     cluster.terminate()
     cluster.remove("n2")
     server = cluster["n1"]
-    assert "unless you add --bump-revision" in forced(server)
-    server.flags += [FORCE, "--yes", "--bump-revision", "1000", "--mark-compacted"]
-    for starts in (1, 2):  # at the second start, the server is already alone
-        server.restart()
+    assert "jumps" in forced(server)
+    for rescues in (1, 2):  # at the second one, the server is already alone
+        said("server", *server.command_line(), FORCE, "--yes", "--bump-revision", "1000", "--mark-compacted")
+        server.start()
         with client_at(server.endpoint) as client:
-            # Each start adds the bump and this put.
-            assert client.put("new", "").revision == revision + starts * (1000 + 1)
+            # Each rescue adds the bump and this put.
+            assert client.put("new", "").revision == revision + rescues * (1000 + 1)
             assert client.get("key").value == b"kept"
             assert client.object(Counter, "visits").call(Counter.add, 0) == 7
             with pytest.raises(Compacted):
                 client.get("key", revision=revision)
+        server.terminate()
+
+    # The directory of a single member may be an old copy, so it jumps, too.
+    said("server", *server.command_line(), FORCE, "--yes")
+    server.start()
+    with client_at(server.endpoint) as client:
+        assert client.range("key").revision > 10**15
+        assert client.object(Counter, "visits").call(Counter.add, 0) == 7
     joining = cluster.add("n3")
     assert ask(cluster, "member", "add", "n3", "--peer-urls", joining.peer_url).returncode == 0
     joining.start()

@@ -218,6 +218,12 @@ def test_an_incomplete_history_is_unknown_where_others_may_have_written():
     assert "set initial_revision" in check_revisions(history, initial_revision=8).reason
 
 
+def test_the_history_of_a_restored_store_needs_its_initial_revision():
+    history = [put("a", "1", 10**15 + 1, 0, 1)]
+    assert "initial_revision" in check_revisions(history).reason
+    assert check_revisions(history, initial_revision=10**15).ok
+
+
 def test_reaching_the_step_or_time_limit_gives_the_verdict_unknown():
     history = [put("a", str(revision), revision, revision, revision + 0.5) for revision in range(2, 3000)]
     assert check_revisions(history).ok

@@ -11,12 +11,16 @@ PERIODIC, REVISION = CompactionMode.PERIODIC, CompactionMode.REVISION
 MINUTE_MS = 60_000
 
 
+def observe(auto, now_ms, revision, compacted):
+    return auto.observe(now_ms, revision, compacted, lambda count: revision - count)
+
+
 def compactions(auto, minutes, revisions_a_minute=1, start=0):
     """Returns (minute, revision) of every compaction. The store has revision 1 at minute 0."""
     compacted, found = -1, []
     for now_ms in range(start * MINUTE_MS, (start + minutes) * MINUTE_MS + 1, auto.interval_ms):
         revision = 1 + now_ms // MINUTE_MS * revisions_a_minute
-        at = auto.observe(now_ms, revision, compacted)
+        at = observe(auto, now_ms, revision, compacted)
         if at is not None:
             assert compacted < at <= revision
             compacted = at
@@ -51,17 +55,17 @@ def test_a_retention_in_revisions_compacts_every_five_minutes():
 @pytest.mark.parametrize("auto", [AutoCompaction(PERIODIC, 5 * MINUTE_MS), AutoCompaction(REVISION, 3)])
 def test_an_idle_store_is_not_compacted_twice(auto):
     """``observe(now_ms, revision, compacted_revision)`` returns the revision at which to compact, or None."""
-    found = [auto.observe(minute * MINUTE_MS, 50, -1) for minute in range(20)]
+    found = [observe(auto, minute * MINUTE_MS, 50, -1) for minute in range(20)]
     first = next(at for at in found if at is not None)
     assert first in (50, 47)
-    assert all(auto.observe(minute * MINUTE_MS, 50, first) is None for minute in range(20, 90))
+    assert all(observe(auto, minute * MINUTE_MS, 50, first) is None for minute in range(20, 90))
 
 
 def test_a_manual_compaction_is_not_repeated():
     """The store keeps 10 revisions, and a client has compacted at 25. Revision 30 needs nothing, and 50 needs 40."""
     auto = AutoCompaction(REVISION, 10)
-    assert [auto.observe(at * MINUTE_MS, 30, 25) for at in (0, 5, 10)] == [None, None, None]
-    assert auto.observe(15 * MINUTE_MS, 50, 25) == 40
+    assert [observe(auto, at * MINUTE_MS, 30, 25) for at in (0, 5, 10)] == [None, None, None]
+    assert observe(auto, 15 * MINUTE_MS, 50, 25) == 40
 
 
 def test_a_new_leader_compacts_at_once():
@@ -69,16 +73,16 @@ def test_a_new_leader_compacts_at_once():
     for minute in range(25):
         auto.note(minute * MINUTE_MS, 1 + minute)
     assert compactions(auto, 15, start=25) == [(25, 16), (35, 26)]
-    assert AutoCompaction(REVISION, 10).observe(0, 50, -1) == 40
+    assert observe(AutoCompaction(REVISION, 10), 0, 50, -1) == 40
 
 
 def test_late_observations_keep_too_much_rather_than_too_little():
     """``observe(now_ms, revision, compacted)`` returns the newest observed revision that is ten minutes old."""
     auto = AutoCompaction(PERIODIC, 10 * MINUTE_MS)
-    assert auto.observe(0, 5, -1) is None
-    assert auto.observe(7 * MINUTE_MS, 70, -1) is None
-    assert auto.observe(12 * MINUTE_MS, 120, -1) == 5
-    assert auto.observe(40 * MINUTE_MS, 400, 5) == 120
+    assert observe(auto, 0, 5, -1) is None
+    assert observe(auto, 7 * MINUTE_MS, 70, -1) is None
+    assert observe(auto, 12 * MINUTE_MS, 120, -1) == 5
+    assert observe(auto, 40 * MINUTE_MS, 400, 5) == 120
 
 
 def test_retentions_are_read_as_in_etcd_and_the_settings_accept_the_same():

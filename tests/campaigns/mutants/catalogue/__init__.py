@@ -38,6 +38,7 @@ from tests.campaigns.mutants.catalogue.disk import DISK
 from tests.campaigns.mutants.catalogue.effects import EFFECTS
 from tests.campaigns.mutants.catalogue.forms import FORMS
 from tests.campaigns.mutants.catalogue.holds import HOLDS
+from tests.campaigns.mutants.catalogue.jumps import JUMPS
 from tests.campaigns.mutants.catalogue.learning import LEARNING
 from tests.campaigns.mutants.catalogue.leases import LEASES
 from tests.campaigns.mutants.catalogue.lost_files import LOST_FILES
@@ -75,6 +76,7 @@ MUTANTS = (
     *SNAPSHOTS,
     *STATES,
     *DIFFERENCES,
+    *JUMPS,
     *MEMBERS,
     *BAD_MEMBERS,
     *PROGRAMS,

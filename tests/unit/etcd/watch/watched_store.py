@@ -35,6 +35,7 @@ class Store:
         """Returns a hub over this store. ``slice_records`` and ``slice_deliveries`` limit its work in one turn."""
         hub = WatchHub(self, self.kv)
         self.kv.on_compaction = hub.compacting
+        self.kv.on_jump = hub.jumped
         for name, value in options.items():
             setattr(hub, name, value)
         return hub

@@ -1,5 +1,6 @@
 from collections import Counter
 
+from paxos_rsm.machines.kv.gaps import is_jump
 from paxos_rsm.machines.kv.records import KEY, LEASE, LEASE_BYTES, MOD, VERSION, bytes_of, mod_of
 
 
@@ -28,7 +29,8 @@ def require_invariants(store):
     )
     assert all(record[VERSION] for record in base), "deletions are always in the log"
     assert log == sorted(log, key=mod_of), "the log is in the order of revisions"
-    assert not log or log[-1][MOD] == store.revision, "the log ends with the latest revision"
+    if log and log[-1][MOD] != store.revision:
+        assert is_jump(log[-1][MOD], store.revision), "the log ends with the latest revision, or before a gap"
     assert store.state_bytes == sum(map(bytes_of, kept)) + LEASE_BYTES * len(store.leases)
     live_bytes = sum(map(bytes_of, newest.values())) + LEASE_BYTES * len(store.leases)
     assert store.old_bytes() == store.state_bytes - live_bytes

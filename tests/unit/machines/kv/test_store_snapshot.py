@@ -186,7 +186,7 @@ def test_a_store_that_was_compacted_before_is_raised_too():
 
 
 def test_an_invalid_revision_bump_is_refused():
-    for by in (-1, 0, 1 << 62):
+    for by in (-1, 1 << 62):
         with pytest.raises(ConfigError, match=f"the revision 6 cannot be raised by {by}"):
             content(written_store()).bumped(by)
 

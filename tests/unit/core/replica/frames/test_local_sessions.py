@@ -32,7 +32,7 @@ def make(frame_bytes_max, pending_bytes_max, kept=None):
         frame_bytes_max=frame_bytes_max,
         pending_bytes_max=pending_bytes_max,
     )
-    return LocalSessions(settings, Ticks(), lambda: 0.0, lambda: None, (kept or {}).get)
+    return LocalSessions(settings, Ticks(), lambda: 0.0, lambda: None, (kept or {}).get, lambda: 1)
 
 
 @pytest.fixture

@@ -1,0 +1,16 @@
+"""The interface of a machine whose numbers jump after a restore or a rescue (``kv/gaps.py``)."""
+
+from abc import abstractmethod
+
+
+class JumpingStateMachine:
+    """A machine that needs the time of day once in a new cluster, before its first command."""
+
+    @property
+    @abstractmethod
+    def must_jump(self) -> bool:
+        """Whether the state comes from another cluster, and has not jumped yet. Linearizable reads wait meanwhile."""
+
+    @abstractmethod
+    def jump(self, time_ms: int) -> None:
+        """Takes the time in the first registration of a session. A new cluster has no session before that."""
