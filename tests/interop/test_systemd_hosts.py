@@ -176,12 +176,9 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     stop, preview, force, resume = runbook("A majority is", "### Rescue")
     admin.type(stop)
     assert "nothing was changed" in admin.type(preview, 1)
-    admin.type(f"({force}) > forced 2>&1 &")
-    admin.wait_for("paxos-rsm get app/greeting", "hello")
-    pid = int(admin.type(f"ssh db1 cat {DATA}/LOCK"))
-    admin.type(f"ssh db1 kill -INT {pid}")  # Ctrl-C
-    admin.wait_for(f"ssh db1 test -e /proc/{pid} || echo ended", "ended")
+    admin.type(force)
     admin.type(resume)
+    admin.wait_for("paxos-rsm get app/greeting", "hello")
     replace = runbook("A machine or disk is lost")[0]
     for members, name in enumerate(SERVERS[1:], 2):
         add = "\n".join([inline("paxos-rsm member add"), *replace.splitlines()[1:]])

@@ -260,9 +260,9 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     stop, preview, force, resume = runbook("A majority is", "### Rescue")
     reader.type(stop)
     assert "nothing was changed" in reader.type(preview, 1)
-    with reader.in_another_terminal(force):
-        reader.wait_for("paxos-rsm get app/greeting", "hello")
+    reader.type(force)
     reader.type(resume)
+    reader.wait_for("paxos-rsm get app/greeting", "hello")
     for members, name in enumerate(SERVERS[1:], 2):
         add = re.sub(r"10\.[\d.]+", computers.addresses[name], inline("paxos-rsm member add"))
         reader.type("\n".join([add, *replace.splitlines()[1:]]).replace("db2", name))

@@ -198,7 +198,7 @@ def test_kubeadm_founds_a_cluster_with_our_image_which_is_then_restored(nodes):
     on_all(nodes, STOP_KUBERNETES, STOP_STORE, RESTORE, START)
     wait_for_control_plane(nodes)
     assert config_maps(first) == saved
-    assert create(first, "later") > 1_000_000_000
+    assert create(first, "later") > 10**15
     # A client that has seen the lost object must list again.
     watch = f"/api/v1/namespaces/default/configmaps?watch=1&resourceVersion={seen}&timeoutSeconds=60"
     assert json.loads(first.type(f"kubectl get --raw '{watch}'"))["object"]["reason"] == "Expired"

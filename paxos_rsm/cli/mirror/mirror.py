@@ -32,9 +32,10 @@ def mirror(
 ) -> None:
     """Copy every change of the cluster at --endpoints to DESTINATION, until Ctrl-C.
 
-    Either cluster may run etcd or paxos_rsm. DESTINATION must start from a backup of the source and receive no other
-    writes. It ends up with the same keys, revisions and leases. Start this command before you start DESTINATION, so
-    that it can keep leases from expiring there. The source must not compact changes before they are copied.
+    Either cluster may run etcd or paxos_rsm. DESTINATION must start from a backup of the source, with the same
+    revision (`snapshot restore --bump-revision 0`), and receive no other writes. It ends up with the same keys,
+    revisions and leases. Start this command before you start DESTINATION, so that it can keep leases from expiring
+    there. The source must not compact changes before they are copied.
     Changes to users and roles are not copied, so make them in both clusters.
 
     After Ctrl-C, the command exits once DESTINATION has every change made up to that point. The exit status is 0 only

@@ -116,7 +116,7 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     remove, load = (runbook("Repair or remove", number) for number in (0, 1))
     bundle = runbook("Asking for help").replace("db1.log", "var/log/paxos/n1.log")
     ((top,),) = page("docs/operate/monitoring.md")
-    (regular,), (save,), (status,), trial, (restore,), (bumped,) = page("docs/operate/backup.md")
+    (regular,), (save,), (status,), trial, (restore,) = page("docs/operate/backup.md")
     members, (replace,), (add,), (join,) = page("docs/operate/members.md")
     make_authority, trust_both = page("docs/operate/tls.md")
     _, tokens = page("docs/operate/users.md")
@@ -169,10 +169,6 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     new = "var/lib/paxos/n1", "var/lib/new/n1"
     terminal.type(restore.replace(*new))
     assert "sound" in terminal.type(verify.replace(*new))
-    terminal.type(here(DEFAULTS), bumped.replace("...", "--data-dir bumped"))
-    trying, _ = terminal.start(f"{here(DEFAULTS)}paxos-rsm server --data-dir bumped")
-    assert terminal.type(here(DEFAULTS), COUNT) == "3\n5\n"
-    terminal.kill(trying)
 
     # Replaces a member that has lost its disk, and adds a fourth one.
     terminal.kill(servers["n2"])
@@ -202,7 +198,8 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     code, reported = terminal.run(force)
     assert code == 1
     assert "nothing was changed" in reported
-    terminal.start(force_for_good)
+    terminal.type(force_for_good)
+    start("n1")
     assert terminal.type("paxos-rsm get greeting") == "greeting\nhello\n"
     assert terminal.type(COUNT) == "3\n5\n"
 

@@ -7,6 +7,7 @@ from tests.compatibility import RELEASES
 from tests.compatibility.record import ADDED, unpack
 from tests.compatibility.stores import LOCK, contents
 from tests.integration.clients import client_at
+from tests.integration.command_line import restore
 from tests.integration.raw import Calls, RawSession
 from tests.integration.upgrades.older_clusters import restored, started
 from tests.integration.waiting import eventually, same_state
@@ -81,9 +82,17 @@ def check_rights(cluster):
 
 
 def test_a_backup_is_restored(new_cluster, data):
-    cluster = restored(new_cluster(1), data / "backup")
+    cluster = new_cluster(1)
+    restore(cluster, cluster["n1"], data / "backup", "--bump-revision", "0")
+    cluster.start()
     with client_at(*cluster.endpoints) as client:
+        keys = client.range(prefix="")
         check_store(client, data)
+
+    # By default, the revision jumps. The keys and the history are the same.
+    with client_at(*restored(new_cluster(1), data / "backup").endpoints) as client:
+        assert client.range(prefix="").revision > 10**15
+        assert client.range(prefix="").kvs == client.range(prefix="", revision=keys.revision).kvs == keys.kvs
 
 
 def test_a_command_that_was_executed_is_not_executed_again(new_cluster, data):

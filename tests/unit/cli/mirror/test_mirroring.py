@@ -6,11 +6,13 @@ mirror.
 
 import pytest
 
+from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror import mirroring
 from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirror.mirror_writer import RevisionWriter
 from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.testing import InProcessCluster
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.unit.cli.mirror import two_clusters
@@ -126,6 +128,14 @@ async def test_a_compaction_of_the_source_at_any_moment_is_reported(clusters, mo
 
 
 @pytest.mark.slow
+async def test_a_source_that_has_jumped_since_the_backup_is_refused():
+    store = KeyValueMachine(KvCodec())
+    async with InProcessCluster(1, machine=lambda: store) as source, InProcessCluster(1) as copy:
+        store.jump(1_800_000_000_000)
+        with pytest.raises(Failure, match="skipped"):
+            await copy_all([GlobalOptions(endpoints=tuple(each.endpoints)) for each in (source, copy)])
+
+
 async def test_a_revision_that_the_watch_skips_is_reported_as_compacted(clusters, monkeypatch):
     source, copied, settings = clusters
     watch = MirroredCluster.watch
