@@ -85,6 +85,7 @@ def _parse_size(data):
 
 _file = NamedTemporaryFile(suffix=".toml")  # noqa: SIM115 (needed until the process ends)
 _yaml_file = NamedTemporaryFile(suffix=".yml")  # noqa: SIM115
+_variables_file = NamedTemporaryFile(suffix=".env")  # noqa: SIM115
 
 
 def _make_file(rng):
@@ -115,6 +116,12 @@ def _make_yaml(rng):
     return {"name": name, "log_outputs": ["stderr"], "peer_cert_file": file}, text.encode()
 
 
+def _make_variables(rng):
+    name = f"n{rng.randrange(100)}"
+    text = f'# A member.\n[member]\nexport PAXOS_RSM_NAME="{name}"\nPAXOS_RSM_CORS=a,\\\nb\nPYTHONPATH=/srv\n'
+    return {"name": name, "cors": "a,b"}, text.encode()
+
+
 def _make_environment(rng):
     option = rng.choice(config.OPTIONS)
     value = rng.choice(
@@ -143,6 +150,9 @@ TARGETS = (
     ),
     _setting("setting-file", _make_file, _parse_file, (ConfigError,)),
     _setting("setting-yaml", _make_yaml, partial(_parse_file, file=_yaml_file), (ConfigError,)),
+    _setting(
+        "setting-variables", _make_variables, partial(_parse_file, file=_variables_file), (ConfigError,)
+    ),
     _setting("setting-environment", _make_environment, _parse_environment, (ConfigError,)),
     _setting("setting-retention", _make_retention, _parse_retention, (ConfigError,)),
     codec(
