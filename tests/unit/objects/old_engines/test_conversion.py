@@ -1,6 +1,7 @@
 """An object whose log has no effects gets them without waiting for the members that are down."""
 
 
+import msgspec
 import pytest
 
 from paxos_rsm import Replicated, command
@@ -8,6 +9,7 @@ from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.json_calls import ENCODE_CALL
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
@@ -74,6 +76,15 @@ def test_commands_are_refused_while_a_connected_member_has_another_class(member)
     leader.time_out([proposal(leader, member(NamedShop), DOWN, lowest=0)], AT)
     with pytest.raises(InvalidArgument, match="same release and class"):
         SELL.result(leader.apply(SELL.call((), {}), AT))
+
+
+def test_a_call_with_json_works_before_the_conversion(member):
+    """An operator needs it to replace a value that cannot be converted."""
+    machine = member()
+    answer = machine.query(ENCODE_CALL + msgspec.msgpack.encode(("sell", [], {})))
+    _, encoded = msgspec.msgpack.decode(answer[1:])
+    machine.apply(encoded, AT)
+    assert machine.object.sold == 2
 
 
 def test_an_object_with_effects_waits_for_a_member_that_is_down():
