@@ -55,7 +55,10 @@ class Definition:
         """The declared type of each attribute, or of its events."""
         if "_journal" in self.annotations:
             raise TypeError(f"{self.name}._journal: Replicated uses this name; choose another one")
-        reader = TypeReader(cls)
+        retirements = [value for value in declared.values() if isinstance(value, Retired)]
+        self.retired = {name for each in retirements for name in each.names}
+        """The commands, attributes and fields that will be removed. The class may lack them already."""
+        reader = TypeReader(cls, self.retired)
         self.nodes = {name: reader.read(each) for name, each in self.annotations.items()}
         self._use_shapes({name: self.shape_for(name, node) for name, node in self.nodes.items()})
         self.properties = {name: value for name, value in declared.items() if isinstance(value, property)}
@@ -89,9 +92,6 @@ class Definition:
         self.packing = _packing_of(cls, declared, self.shapes)
         self.version = max([self.packing.since, *(method.since for method in self.methods.values())])
         """The highest version in which a method or the packing is new or changed."""
-        retirements = [value for value in declared.values() if isinstance(value, Retired)]
-        self.retired = {name for each in retirements for name in each.names}
-        """The commands, attributes and fields that will be removed. The class may lack them already."""
         self._check_pitfalls()
 
     def shape_for(self, attribute: str, node: TypeNode) -> Shape:

@@ -36,7 +36,8 @@ class Leased(Generic[V]):
     """The result of a command that grants a lease."""
 
     id: int
-    """The lease ID. Later leases of the object have higher IDs, so it can serve as a fencing token."""
+    """The lease ID, which can serve as a fencing token. Later leases of the object have higher IDs, even after a
+    restore, because an ID is at least the cluster's time in microseconds. It needs 64 bits, and is exact in JSON."""
     seconds: float
     """Seconds after which the lease expires without a keep-alive."""
     value: V = None  # type: ignore[assignment]  # V is None then
@@ -155,8 +156,8 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
     def _cluster_replaced(self, why: str) -> None:
         """Marks the lease as lost because the cluster was restored from a backup.
 
-        The restored object may give the same ID to another holder. So this also cancels a queued command that would end
-        the lease, and prevents later ones.
+        The restored object may give the same ID to another holder, if release 0.12.0 has granted it. So this also
+        cancels a queued command that would end the lease, and prevents later ones.
         """
         if self.id:
             self._lose(why)

@@ -6,9 +6,9 @@ from functools import lru_cache, partial
 from inspect import Parameter, Signature
 from typing import Any, NamedTuple, TypeAlias, get_args
 
-from paxos_rsm.objects.codec.in_place import for_command
-from paxos_rsm.objects.codec.node import FOR_CALL, TypeNode, WrongValue
-from paxos_rsm.objects.codec.records import RecordNode, TypedDictNode
+from paxos_rsm.objects.codec.in_place import IN_PLACE, for_command
+from paxos_rsm.objects.codec.node import FOR_ARGUMENT, TypeNode, WrongValue
+from paxos_rsm.objects.codec.records import TypedDictNode
 from paxos_rsm.objects.limits import is_field, limit_of
 
 CallArguments: TypeAlias = tuple[Sequence[Any], dict[str, Any]]
@@ -45,13 +45,10 @@ class MethodParameters:
             self._add(each, self.nodes[each.name], title)
         receivers = [*self._positional, *self._keywords.values(), *self._variadic.values()]
         self.are_constrained = any(each.limit or each.node.is_constrained for each in receivers)
-        self._with_records = {
-            each.node
-            for each in receivers
-            if is_command
-            and any(isinstance(part, RecordNode) and not part.is_flat for part, _ in each.node.walk())
+        self._with_collections = {
+            each.node for each in receivers if is_command and _has_collections(each.node)
         }
-        """The types of a command's arguments whose records may contain collections."""
+        """The types of a command's arguments that may contain a list, deque or set."""
         is_simple = len(self._positional) == len(declared) and not self.are_constrained
         self.as_is = [each.node.dumps_as_is for each in self._positional] if is_simple else None
         """The classes of a complete list of arguments that needs no binding, conversion or check."""
@@ -107,7 +104,7 @@ class MethodParameters:
         for at, (name, node, _) in enumerate(self._bind(len(arguments), *named)):
             try:
                 if type(contents[at]) is not node.dumps_as_is:
-                    contents[at] = node.dump(contents[at], FOR_CALL)
+                    contents[at] = node.dump(contents[at], FOR_ARGUMENT)
             except WrongValue as error:
                 raise error.inside(name) from None
         return contents
@@ -119,7 +116,7 @@ class MethodParameters:
             raise WrongValue("a keyword has no argument")
         for at, (name, node, limit) in enumerate(self._bind(count, *keywords)):
             try:
-                if to_run and node in self._with_records:
+                if to_run and node in self._with_collections:
                     values[at] = for_command(node.load, values[at])
                 elif type(values[at]) is not node.loads_as_is:
                     values[at] = node.load(values[at])
@@ -188,6 +185,10 @@ class MethodParameters:
             else:
                 arguments += values[each.name] if each.kind is each.VAR_POSITIONAL else [values[each.name]]
         return arguments, named
+
+
+def _has_collections(root: TypeNode) -> bool:
+    return any(cls in IN_PLACE for node, _ in root.walk() for cls in node.classes)
 
 
 def _takes(wrapper: Signature, arguments: Sequence[Any], named: dict[str, Any]) -> bool:

@@ -1,4 +1,4 @@
-"""The lists, deques and sets of the records that are decoded for a command.
+"""The lists, deques and sets of the records and arguments that are decoded for a command.
 
 A collection of the state is not a built-in one, so Python computes ``lines += self.items`` as a new list, and the
 record misses the change. These subclasses change in place. Their copies have the built-in classes.

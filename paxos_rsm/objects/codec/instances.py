@@ -2,7 +2,8 @@
 
 import typing
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from decimal import Decimal
 from functools import cache
@@ -13,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from paxos_rsm.objects.codec.annotations import parameters_of
+from paxos_rsm.objects.codec.annotations import parameters_of, plain_fields
 from paxos_rsm.objects.codec.models import is_model, pydantic_fields
 
 CACHED_HASH = "_attrs_cached_hash"
@@ -40,6 +41,18 @@ def fields_of(cls: Any) -> tuple[str, ...]:
     if hasattr(cls, "__attrs_attrs__"):
         return tuple(field.name for field in cls.__attrs_attrs__)
     return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
+
+
+@cache
+def attributes_in(cls: Any) -> Iterable[str]:
+    """Returns the attributes that hold the data of an instance. Empty if the class is no record."""
+    with suppress(Exception):  # the class may be any class of the user's program
+        return (
+            (*cls.model_fields, "__pydantic_fields_set__")
+            if is_model(cls)
+            else fields_of(cls) or plain_fields(cls)
+        )
+    return ()
 
 
 def is_record(cls: Any) -> bool:

@@ -54,6 +54,8 @@ class Writing(msgspec.Struct):
 
     is_call: bool = False
     """Whether the reader may have another version of the type. The state is read with the type in the log."""
+    is_argument: bool = False
+    """Whether the receiver must refuse the call rather than drop a field that it lacks."""
     is_trusted: bool = False
     """Whether the values are stored already, so that nothing may be refused that can be written."""
     seen: dict[int, Any] | None = None
@@ -66,6 +68,11 @@ class Writing(msgspec.Struct):
     """Whether to refuse a conversion that merges two keys, or that renames an enum member or a record."""
     factories: int = 0
     """The number of default factories whose result contains the value."""
+
+    @property
+    def keeps_fields(self) -> bool:
+        """Whether to refuse a key that a record does not declare. Results and the values of old logs only drop it."""
+        return self.is_argument or (self.keeps_meaning and not self.is_call)
 
     def claim(self, value: Any) -> None:
         """Records a mutable value in ``seen``, if that is enabled. Raises WrongValue if it is already there.
@@ -80,6 +87,7 @@ class Writing(msgspec.Struct):
 
 
 FOR_CALL, FOR_COMMAND = Writing(is_call=True, keeps_meaning=True), Writing(keeps_meaning=True)
+FOR_ARGUMENT = Writing(is_call=True, is_argument=True, keeps_meaning=True)
 FOR_STATE, TRUSTED = Writing(), Writing(is_trusted=True)
 
 
@@ -165,9 +173,9 @@ class TypeNode(ABC):
     def load_all(self, contents: list[Any]) -> list[Any]:
         return contents if are_all(contents, self.loads_as_is) else [self.load(each) for each in contents]
 
-    def converted(self, value: Any) -> Any:
+    def converted(self, value: Any, writing: Writing = FOR_CALL) -> Any:
         """Returns a copy of a value, as a receiver would get it."""
-        return self.load(UNPACK(PACK(self.dump(value, FOR_CALL))))
+        return self.load(UNPACK(PACK(self.dump(value, writing))))
 
     def _load_tagged(self, content: Any) -> Any:
         """Loads ``{tag: content}``, which a sender writes if it declares a union where the receiver has only this type.

@@ -4,7 +4,7 @@ import ipaddress
 import sys
 import typing
 from collections import Counter, abc, deque
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import time
 from enum import Enum
 from operator import methodcaller
@@ -80,7 +80,9 @@ class _TypeScope(NamedTuple):
 class TypeReader:
     """Reads the annotations of one replicated class. Each record class gets one node."""
 
-    def __init__(self, owner: type = object) -> None:
+    def __init__(self, owner: type = object, retired: Collection[str] = ()) -> None:
+        """``retired`` has the names in the class's ``Retired`` declarations."""
+        self._retired = retired
         self._scope = _TypeScope(owner, type_arguments(owner))
         self._records: list[tuple[Any, TypeNode]] = []
         """By annotation, which may not be hashable."""
@@ -219,6 +221,7 @@ class TypeReader:
         except (TypeError, NameError) as error:
             return UnsupportedNode(str(error).partition("\n")[0])
         node = kind(cls)
+        node.retired = self._retired
         self._records.append((annotation, node))  # first, because it may contain itself
         aliases, self._aliases = (
             self._aliases,

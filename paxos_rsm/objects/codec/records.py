@@ -34,6 +34,8 @@ from paxos_rsm.objects.codec.instances import (
 from paxos_rsm.objects.codec.json_places import JsonPlace, WrongJson, with_floats
 from paxos_rsm.objects.codec.models import check_constraints, constraints_of, is_model, pydantic_fields
 from paxos_rsm.objects.codec.node import (
+    FOR_ARGUMENT,
+    FOR_CALL,
     PACK,
     TEXT_LEVELS,
     TRUSTED,
@@ -51,6 +53,12 @@ from paxos_rsm.objects.codec.node import (
 
 UNSET_FIELDS, CLASS_NAME, DERIVES = "", 0, 1
 """Keys besides the fields: a model's unset fields, the class in a call, and whether a mutable record needs its hook."""
+AT_DEFAULT = 2
+"""The key, in an argument, of the list of fields that have their defaults. A receiver may lack only those.
+
+Their values are sent too, because the receiver may have other defaults. Release 0.12.0 ignores this key, and does not
+send it. Its calls cannot be checked.
+"""
 
 
 ROWS_MIN = 8
@@ -63,6 +71,8 @@ class RecordNode(TypeNode):
 
     kind = "record"
     parts: dict[str, TypeNode]
+    retired: Collection[str] = ()
+    """The fields that an argument may still have, as ``Class.name``, among other retired names."""
 
     def __init__(self, cls: Any, arguments: Collection[TypeNode] = ()) -> None:
         """``arguments`` are those of a generic class. The reader adds the fields afterwards."""
@@ -88,6 +98,23 @@ class RecordNode(TypeNode):
     def _loaders(self) -> list[tuple[str, Any, Any]]:
         """``(name, class that needs no conversion, load function)`` for each field."""
         return [(name, node.loads_as_is, node.load) for name, node in self.parts.items()]
+
+    @cached_property
+    def _constant_defaults(self) -> list[tuple[str, Any]]:
+        """``(name, default)`` for each field that a deployment could have added."""
+        defaults = []
+        for name in self.parts:
+            with suppress(TypeError):
+                defaults.append((name, default_of(self.cls, name)))
+        return defaults
+
+    def _at_default(self, value: Any) -> list[str]:
+        """Returns the fields of a record that have their defaults."""
+        return [
+            name
+            for name, default in self._constant_defaults
+            if (field := getattr(value, name, UNSET)) is default or field == default
+        ]
 
     @cached_property
     def _expected(self) -> frozenset[str]:
@@ -182,6 +209,8 @@ class RecordNode(TypeNode):
                     raise WrongValue("the field has no value")
         except WrongValue as error:
             raise error.inside(f".{name}", self.field_title(name)) from None
+        if writing.is_argument:
+            content[AT_DEFAULT] = self._at_default(value)
         if not writing.is_trusted:
             if self._withheld or self._required:
                 self._check_agreed(value)
@@ -203,6 +232,8 @@ class RecordNode(TypeNode):
                 contents[name] = self.parts[name].dump_all(column, writing)
         except WrongValue as error:
             raise error.inside(f".{name}", self.field_title(name)) from None
+        if writing.is_argument:
+            contents[AT_DEFAULT] = map(self._at_default, values)
         return _rows(contents)
 
     def _may_lack(self, name: str) -> bool:
@@ -225,7 +256,7 @@ class RecordNode(TypeNode):
         if writing.seen is None:  # otherwise the command has gone on using the value
             if isinstance(value, Mapping | list) or type(value) is tuple:
                 try:
-                    return self._validated(value)
+                    return self._validated(value, writing)
                 except (WrongValue, RecursionError, MemoryError):
                     raise
                 except Exception as error:  # of the constructor
@@ -239,10 +270,23 @@ class RecordNode(TypeNode):
             )
         raise self.unexpected(value)
 
-    def _validated(self, fields: Any) -> Any:
+    def _validated(self, fields: Any, writing: Writing) -> Any:
         """Creates a record from a dict of fields, by converting each to its type and calling the constructor."""
-        values = {name: each for name, each in self._by_name(fields).items() if name in self.parts}
-        return self.constructed({name: self.parts[name].converted(each) for name, each in values.items()})
+        values = {}
+        for name, each in self._by_name(fields).items():
+            if name in self.parts:
+                values[name] = self.parts[name].converted(
+                    each, FOR_ARGUMENT if writing.keeps_fields else FOR_CALL
+                )
+            elif writing.keeps_fields:
+                raise self._undeclared(name)
+        return self.constructed(values)
+
+    def _undeclared(self, key: Any) -> WrongValue:
+        remedy = "remove or declare it"
+        return WrongValue(
+            f"{self.name} has no key {key!r}; {remedy}", f"{self.name} does not declare a key; {remedy}"
+        )
 
     def _by_name(self, fields: Any) -> dict[str, Any]:
         """Returns the given ``fields`` as a dict by field name. Resolves aliases, and drops a struct's tag.
@@ -319,10 +363,13 @@ class RecordNode(TypeNode):
     def load(self, content: Any) -> Any:
         """Builds a record from its dumped fields, without calling the constructor.
 
-        It ignores unknown fields, which are retired or come from a later version of the class.
+        It ignores unknown fields, which are retired or come from a later version of the class. For an argument, see
+        :meth:`_check_known`.
         """
         if type(content) is not dict or (len(content) == 1 and tag_of(content)):
             return self._load_tagged(content)
+        if AT_DEFAULT in content:
+            self._check_known(content)
         values = {}
         try:
             for name, as_is, load in self._loaders:
@@ -338,6 +385,17 @@ class RecordNode(TypeNode):
             return record
         return self.restored(values, content.get(UNSET_FIELDS, ()), DERIVES in content)
 
+    def _check_known(self, content: dict[Any, Any]) -> None:
+        """Raises WrongValue for an argument's field that this class lacks, unless it is retired or at its default."""
+        for name in content:
+            if name in self.parts or type(name) is not str or name == UNSET_FIELDS or name in self._aliases:
+                continue
+            if name not in content[AT_DEFAULT] and self.field_title(name) not in self.retired:
+                raise WrongValue(
+                    f"the servers would lose {self.field_title(name[:100])}, which is neither declared nor retired "
+                    "there. Deploy the new class before you set a new field, or list a removed field in Retired"
+                )
+
     def load_all(self, contents: list[Any]) -> list[Any]:
         """Loads a list of records. For many simple ones, it converts one field of all records at a time, for speed."""
         is_regular = (
@@ -345,6 +403,9 @@ class RecordNode(TypeNode):
         )
         if not is_regular or not (columns := _columns(contents, self.parts)):
             return super().load_all(contents)
+        for content in contents if AT_DEFAULT in contents[0] else ():
+            if len(content) > len(self.parts) + 2:  # CLASS_NAME and AT_DEFAULT
+                self._check_known(content)
         try:
             for name, column in columns.items():
                 columns[name] = self.parts[name].load_all(column)
@@ -567,15 +628,16 @@ class ModelNode(RecordNode):
         origin = getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
         return value if origin in self.classes else super()._convert(value, writing)
 
-    def _validated(self, fields: Any) -> Any:
+    def _validated(self, fields: Any, _writing: Writing) -> Any:
         return self.cls.model_validate(fields)
 
     def load(self, content: Any) -> Any:
         """Restores a dumped model without validation. A plain dict, which lacks UNSET_FIELDS, is validated."""
-        is_dict = type(content) is dict and UNSET_FIELDS not in content and not tag_of(content)
-        return (
-            self._convert(content, TRUSTED) if is_dict else super().load(content)
-        )  # its sender has no model
+        if type(content) is not dict or UNSET_FIELDS in content or tag_of(content):
+            return super().load(content)
+        if AT_DEFAULT in content:
+            self._check_known(content)
+        return self._convert(content, TRUSTED)  # its sender has no model
 
     def constructed(self, values: dict[str, Any]) -> Any:
         """Creates a model from its fields by name, with validation. A RootModel takes only its ``root`` value."""
@@ -643,7 +705,7 @@ class TypedDictNode(RecordNode):
         self.required_keys = set(cls.__required_keys__)
 
     def dump(self, value: Any, writing: Writing) -> Any:
-        """Dumps the keys that are present. An undeclared key is dropped from a call, and refused in the state.
+        """Dumps the keys that are present. An undeclared key is dropped from a result, and refused elsewhere.
 
         Raises NotAgreed if the value has a key that some servers lack, or lacks one that they require.
         """
@@ -653,13 +715,15 @@ class TypedDictNode(RecordNode):
         content: dict[Any, Any] = {CLASS_NAME: self.name} if writing.is_call else {}
         for key, each in value.items():
             if key not in self.parts:
-                if writing.is_call:  # as a receiver would ignore it
+                if writing.is_call and not writing.is_argument:  # as a receiver would ignore it
                     continue
-                raise WrongValue(f"{self.name} has no key {key!r}", f"{self.name} does not declare a key")
+                raise self._undeclared(key)
             try:
                 content[key] = self.parts[key].dump(each, writing)
             except WrongValue as error:
                 raise error.inside(f".{key}", self.field_title(key)) from None
+        if writing.is_argument:
+            content[AT_DEFAULT] = []
         if new := content.keys() & self._withheld:
             raise NotAgreed(f"not all servers have {self.field_title(min(new))} yet")
         if not writing.is_trusted and (absent := self._required - content.keys()):
@@ -669,6 +733,8 @@ class TypedDictNode(RecordNode):
     def load(self, content: Any) -> Any:
         if type(content) is not dict or tag_of(content):
             return self._load_tagged(content)
+        if AT_DEFAULT in content:
+            self._check_known(content)
         return {key: self.parts[key].load(each) for key, each in content.items() if key in self.parts}
 
     def restored(self, values: dict[str, Any], _unset: Collection[str] = (), _derives: bool = False) -> Any:

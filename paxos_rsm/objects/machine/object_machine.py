@@ -113,6 +113,12 @@ class ObjectMachine(RunsRounds):
         return self.stored.quarantine.slots
 
     @property
+    def timers_made(self) -> int:
+        """An upper bound of the IDs of all timers and leases."""
+        made: int = vars(self.object)[TIMERS_MADE]
+        return made
+
+    @property
     def parts(self) -> list[EffectPart]:
         """The parts of a large effect or form that the log has delivered so far, until the last one arrives."""
         return self.stored.parts

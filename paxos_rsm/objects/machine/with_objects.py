@@ -12,7 +12,8 @@ does, and its snapshots are those of the store.
 
 The store and the objects share the numbers of timers. Each object has a range of negative numbers, which its name
 determines. The highest one stands for the object's VERSION (see the example in machines/internal.py). The object's own
-timers 1, 2, ... count down from there.
+timers 1, 2, ... count down from there. Once it has granted a lease, its IDs are far larger than its range. They then
+continue in the unused numbers below, and start again at the top where the next object's range begins.
 
 With access control, calls need the permission for the key ``objects/NAME``. Operations need the root role.
 """
@@ -20,7 +21,7 @@ With access control, calls need the permission for the key ``objects/NAME``. Ope
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Any
 from zlib import crc32
 
@@ -48,6 +49,7 @@ from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31
 """The range of an object has 2 ** TIMER_BITS timers."""
+LOWEST_TIMER = -(1 << 63)
 PREDICTIONS_MAX = 2
 """Number of repeats after which a transaction runs its calls whatever its conditions say, so that it finishes."""
 DECODE_EFFECTS = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -73,6 +75,9 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
                 f"two of the objects {', '.join(self.objects)} have names with the same hash; rename one"
             )
         self._known_objects = self._by_timer
+        bases = sorted(self._by_timer)
+        self._spans = {base: base - lower - 1 for lower, base in pairwise([LOWEST_TIMER, *bases])}
+        """How many timer numbers each object can use before those of the next one, by its highest number."""
         self.versions = {timers: machine.version for timers, machine in self._by_timer.items()}
         """Versions of the classes, by the timer that reports them."""
         self.forms = {timers: machine.forms[VERSION] for timers, machine in self._by_timer.items()}
@@ -367,7 +372,9 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         ]
         for timers, machine in self._by_timer.items():
             if machine.exists:  # before that, not all servers would execute the timeout
-                armed += [each._replace(timer=timers - each.timer) for each in machine.take_timers()]
+                for each in machine.take_timers():
+                    offset = (each.timer - 1) % self._spans[timers] + 1
+                    armed.append(each._replace(timer=timers - offset))
         return armed
 
     def is_armed(self, timer: int) -> bool:
@@ -412,11 +419,18 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
 
     def _owner_of(self, timer: int) -> tuple[ObjectMachine, int] | None:
         """Returns the object that has a timer, and the object's own number for it. None if it is above all ranges."""
-        # An object with more than 2**TIMER_BITS timers continues in the unused numbers before the next object's.
-        highest = min((each for each in self._by_timer if each >= timer), default=None)
-        if highest is None:
+        if timer in self._by_timer:
+            return self._by_timer[timer], VERSION
+        above = sorted(each for each in self._by_timer if each > timer)
+        if not above:
             return None
-        return self._by_timer[highest], VERSION if timer == highest else highest - timer
+        # The nearest object has the timer, unless the leader has not been given that object yet.
+        for highest in above:
+            machine = self._by_timer[highest]
+            for own_timer in range(highest - timer, machine.timers_made + 1, self._spans[highest]):
+                if machine.is_armed(own_timer):
+                    return machine, own_timer
+        return self._by_timer[above[0]], above[0] - timer
 
     # ---- the whole state -----------------------------------------------------------------------------------
 

@@ -15,10 +15,8 @@ from typing import Any, Protocol
 
 import msgspec
 
-from paxos_rsm.objects.codec.annotations import plain_fields
 from paxos_rsm.objects.codec.in_place import for_command
-from paxos_rsm.objects.codec.instances import field_setter, fields_of
-from paxos_rsm.objects.codec.models import is_model
+from paxos_rsm.objects.codec.instances import attributes_in, field_setter
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.containers import ENCODE, StateNode
 from paxos_rsm.objects.state.journal import ONLY_COMMANDS, Journal, Mutation, View
@@ -246,21 +244,9 @@ def save_records(journal: Journal, stack: list[Any]) -> None:
         elif issubclass(cls, tuple):
             stack += value
         else:
-            for name in _attributes_of(cls):
+            for name in attributes_in(cls):
                 stack.append(getattr(value, name, None))
                 journal.record(field_setter(cls), value, name, stack[-1])
-
-
-@cache
-def _attributes_of(cls: Any) -> Iterable[str]:
-    """Returns the attributes to save so that an instance can be restored. Empty if the class is no record."""
-    with suppress(Exception):  # a nested command may get any argument
-        return (
-            (*cls.model_fields, "__pydantic_fields_set__")
-            if is_model(cls)
-            else fields_of(cls) or plain_fields(cls)
-        )
-    return ()
 
 
 def _parts(collection: Any) -> list[Any]:

@@ -26,6 +26,7 @@ from paxos_rsm.objects.state.containers import (
     in_order,
 )
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
+from paxos_rsm.objects.state.operands import LeftOperand, note_operand, note_output
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
 
@@ -94,6 +95,19 @@ class _LikeSequence(Lookalike, TrackedSequence):
     def index(self, *arguments: Any) -> Any:
         return self.content.index(*arguments)
 
+    def __radd__(self, other: Any) -> Any:
+        result = self._after(other)
+        note_operand(other, "+", result)
+        return result
+
+    def _after(self, other: Any) -> Any:
+        """Returns ``other + self``."""
+        return super().__radd__(other)
+
+    def extend(self, values: Iterable[Any]) -> None:
+        note_output(values)
+        super().extend(values)
+
     def __imul__(self, times: int) -> Any:
         """Repeats the elements in place. It uses ``clear`` and ``extend``, so that the journal sees the change."""
         if operator.index(times) < 1:
@@ -139,6 +153,7 @@ class LikeDeque(_LikeSequence, TrackedDeque):
         super().insert(index, value)
 
     def extendleft(self, values: Iterable[Any]) -> None:
+        note_output(values)
         super().extendleft(list(values) if values is self else values)
 
     def rotate(self, steps: int = 1) -> None:
@@ -146,8 +161,8 @@ class LikeDeque(_LikeSequence, TrackedDeque):
         self.content.rotate(steps)
         self._journal.note(self, Mutation.ROTATE, steps)
 
-    def __radd__(self, other: Any) -> Any:
-        return other + self.plain() if isinstance(other, deque) else super().__radd__(other)
+    def _after(self, other: Any) -> Any:
+        return other + self.plain() if isinstance(other, deque) else super()._after(other)
 
 
 class LikeSet(Lookalike, TrackedSet):
@@ -161,6 +176,35 @@ class LikeSet(Lookalike, TrackedSet):
 
     def discard(self, element: Any) -> None:
         super().discard(frozenset(element) if isinstance(element, set) else element)
+
+    def update(self, *others: Iterable[Any]) -> None:
+        if self.elements.is_in_new_command:  # unlike the result of an operator
+            note_output(others)
+        super().update(*others)
+
+
+class _ComparedSet(LikeSet):
+    """The result of ``own & stored``, ``own - stored`` or ``own ^ stored``.
+
+    Programs often compare their own set with a stored one, and then store their own. They read the result, whereas a
+    program that expects ``own -= stored`` to change ``own`` has no reason to (``operands.py``).
+    """
+
+    __slots__ = ("_elements", "_operand")
+    from_iterable = _from_iterable = LikeSet.from_iterable
+
+    def __new__(cls, *arguments: Any) -> Any:
+        if arguments and type(arguments[0]) is LeftOperand:
+            return object.__new__(cls)
+        return set(*arguments)
+
+    def __init__(self, operand: LeftOperand, result: TrackedSet) -> None:
+        self._operand, self._elements = operand, result.elements
+
+    @property
+    def elements(self) -> TrackedDict:  # type: ignore[override]
+        self._operand.is_harmless = True
+        return self._elements
 
 
 class _LikeView:
@@ -355,6 +399,21 @@ _NAMED = "union", "difference", "intersection", "symmetric_difference"
 _convert_operands(LikeSet, operator.attrgetter("elements.stored_key"), *_OF_SETS, *_NAMED)
 _convert_operands(_LikeKeys, operator.attrgetter("_mapping.stored_key"), *_OF_SETS)
 _convert_operands(LikeCounter, operator.attrgetter("stored_key"), "__add__", "__iand__")
+
+
+def _noting_operand(reflected: Callable[[Any, Any], Any], sign: str) -> Callable[[Any, Any], Any]:
+    """Wraps a reflected operator of LikeSet, which Python also calls for ``own |= self.tags``."""
+
+    def operate(self: LikeSet, other: Any) -> Any:
+        result = reflected(self, other)
+        operand = note_operand(other, sign, result)
+        return result if operand is None or sign == "|" else _ComparedSet(operand, result)
+
+    return operate
+
+
+for _name, _sign in {"__ror__": "|", "__rand__": "&", "__rsub__": "-", "__rxor__": "^"}.items():
+    setattr(LikeSet, _name, _noting_operand(getattr(LikeSet, _name), _sign))
 
 
 def hint_about_lookalikes(error: BaseException) -> str:

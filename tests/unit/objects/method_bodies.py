@@ -22,11 +22,7 @@ from tests.unit.objects.rounds import AT, with_effects
 
 EQUAL, REFUSED, LISTED, WRONG = "equal", "refused", "listed", "wrong"
 # The differences that the manual lists, in its words.
-TWO_PLACES, OLD_NAME, OWN_LIST = (
-    "one collection in two places",
-    "misses later changes",
-    "that your code has made",
-)
+COPIED, OLD_NAME = "Storing a collection copies it", "misses later changes"
 
 
 class Colour(Enum):
@@ -219,7 +215,7 @@ def in_plain_python(body):
     """Returns the state after a body, or None if it raises, and a listed difference that the body has met."""
     fill(state := SimpleNamespace())
     names, listed = globals() | {"self": state}, ""
-    initial, stored, outdated = _collections_in(state), [], []
+    shared, stored, outdated = [], [], []
 
     def count(value, values):
         return sum(each is value for each in values)
@@ -228,9 +224,7 @@ def in_plain_python(body):
         if target and operator != "=":
             changed = eval(target, names)
             if count(changed, _collections_in(state)) > 1:
-                listed = TWO_PLACES
-            if operator and not count(changed, initial) and not isinstance(changed, Mapping):
-                listed = OWN_LIST
+                shared.append(changed)
             if target not in names and count(changed, stored):
                 outdated.append(changed)
         if any(count(names.get(each), outdated) for each in (target, source)):
@@ -241,6 +235,8 @@ def in_plain_python(body):
             return None, listed
         if operator == "=" and target not in names:
             stored.append(eval(target, names))
+    if any(count(each, _collections_in(state)) < 2 for each in shared):
+        listed = COPIED  # the command must fail only if the sharing lasts until its end
     return content(state), listed
 
 

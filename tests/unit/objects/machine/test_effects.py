@@ -207,7 +207,10 @@ def test_the_effect_check_finds_a_change_that_is_not_recorded(mutator, monkeypat
             run_programs(MUTATORS[mutator], seed, *KINDS[mutator is ObjectFolder._note_object])
 
     remove_note(mutator, monkeypatch)
-    assert "its effect" in raised(Breach, run_seeds)
+    if mutator is Replicated.__setattr__:  # a server compares the attributes with the notes itself
+        assert "not stored" in raised(CommandFailed, run_seeds)
+    else:
+        assert "its effect" in raised(Breach, run_seeds)
 
 
 def test_calls_that_share_an_effect_apply_together_or_not_at_all():

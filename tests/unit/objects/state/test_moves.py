@@ -1,4 +1,4 @@
-"""Where the collections of the state differ from Python's, a command fails or the server warns."""
+"""Where the collections of the state differ from Python's, a command fails."""
 
 import json
 from unittest import mock
@@ -40,21 +40,43 @@ def test_changing_a_moved_collection_under_its_old_name_fails(statements):
 
 
 @pytest.mark.parametrize(
-    ("statements", "warnings"),
+    "statements",
     [
-        ("job = self.waiting.pop(); job['more'] = []; self.waiting.append(job); self.waiting[0].clear()", 0),
-        ("self.running[1] = self.running[1] = {}", 0),
-        ("self.boxed = self.waiting.pop(); self.waiting.append({})", 0),
-        ("self.running[1] = self.running[2] = {}", 1),
-        ("self.running[1] = self.waiting[0]; self.waiting[0].clear()", 1),
-        ("self.boxed = self.waiting[0]", 1),
+        "job = self.waiting.pop(); job['more'] = []; self.waiting.append(job); self.waiting[0].clear()",
+        "self.running[1] = self.running[1] = {}",
+        "self.boxed = self.waiting.pop(); self.waiting.append({})",
+        "import copy; self.running[1] = copy.deepcopy(self.waiting[0])",
     ],
 )
-def test_only_a_collection_in_two_places_gets_a_warning_once(statements, warnings, caplog):
+def test_a_collection_may_move_or_be_copied(statements):
+    call(with_effects(Jobs), "run", statements)
+    Jobs().run(statements)
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        "self.running[1] = self.running[2] = {}",
+        "self.running[1] = self.waiting[0]; self.waiting[0].clear()",
+        "self.running[1] = dict(self.waiting[0])",
+        "self.running[1] = dict.fromkeys('ab', [])",
+        "self.boxed = self.waiting[0]",
+    ],
+)
+def test_storing_a_collection_in_two_places_fails(statements):
     machine = with_effects(Jobs)
-    for _ in range(2):
-        call(machine, "run", statements)
-    assert caplog.text.count("Jobs.run stores one collection in two places") == warnings
+    assert "two places" in raised(CommandFailed, call, machine, "run", statements)
+    assert "two places" in raised(TypeError, Jobs().run, statements)
+    assert machine.digest() == with_effects(Jobs).digest()
+
+
+def test_a_constructor_may_still_call_such_a_command_but_the_class_gets_an_objection():
+    class Seeded(Jobs):
+        def __init__(self):
+            self.run("self.running[1] = self.running[2] = {}")
+
+    [objection] = with_effects(Seeded).objections
+    assert "two places" in objection
 
 
 def test_the_caller_learns_why_c_code_refuses_a_collection():
