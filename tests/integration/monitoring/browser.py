@@ -37,6 +37,12 @@ FLAGS = (
     "--hide-scrollbars",
 )
 
+KEY_DETAILS: dict[str, dict[str, Any]] = {
+    "Enter": {"windowsVirtualKeyCode": 13, "text": "\r"},
+    "Escape": {"windowsVirtualKeyCode": 27},
+}
+"""What the browser needs to submit a form or to close a dialog."""
+
 
 class Browser:
     """One browser with one page. ``profile`` is an empty folder."""
@@ -57,6 +63,8 @@ class Browser:
         self._session: dict[str, str] = {}
         self.complaints: list[str] = []
         """Errors of scripts, refused content and failed requests."""
+        self.questions: list[str] = []
+        """The types of the browser's own dialogs, such as ``beforeunload``. Each was accepted."""
         targets = self.call("Target.getTargets")["targetInfos"]
         page = next(each["targetId"] for each in targets if each["type"] == "page")
         attached = self.call("Target.attachToTarget", targetId=page, flatten=True)
@@ -76,18 +84,25 @@ class Browser:
 
     def call(self, method: str, **parameters: Any) -> Any:
         """Calls a method of the protocol and returns its result."""
+        number = self._send(method, parameters)
+        while True:
+            answer = self._next()
+            if answer.get("id") == number:
+                assert "error" not in answer, answer["error"]
+                return answer["result"]
+            if answer.get("method") in ("Runtime.exceptionThrown", "Log.entryAdded"):
+                self.complaints.append(json.dumps(answer["params"]))
+            if answer.get("method") == "Page.javascriptDialogOpening":
+                self.questions.append(answer["params"]["type"])
+                self._send("Page.handleJavaScriptDialog", {"accept": True})
+
+    def _send(self, method: str, parameters: dict[str, Any]) -> int:
         assert self._process.stdin is not None
         self._calls += 1
         message = {"id": self._calls, "method": method, "params": parameters, **self._session}
         self._process.stdin.write(json.dumps(message).encode() + b"\0")
         self._process.stdin.flush()
-        while True:
-            answer = self._next()
-            if answer.get("id") == self._calls:
-                assert "error" not in answer, answer["error"]
-                return answer["result"]
-            if answer.get("method") in ("Runtime.exceptionThrown", "Log.entryAdded"):
-                self.complaints.append(json.dumps(answer["params"]))
+        return self._calls
 
     def _next(self) -> dict[str, Any]:
         assert self._process.stdout is not None
@@ -121,9 +136,10 @@ class Browser:
         return str(self.run(script, selector))
 
     def click(self, words: str) -> None:
-        """Clicks on the visible link, button or label with this text."""
+        """Clicks on the visible link, button or label with this text. An open dialog covers the page."""
         script = """
-            const all = [...document.querySelectorAll("a, button, label")].filter((each) => each.checkVisibility());
+            const top = document.querySelector("dialog[open]") ?? document;
+            const all = [...top.querySelectorAll("a, button, label")].filter((each) => each.checkVisibility());
             const found = all.find((each) => each.innerText.trim() === $0);
             if (!found) throw new Error(`There is no ${$0}, only ${all.map((each) => each.innerText)}`);
             found.click();
@@ -138,7 +154,7 @@ class Browser:
     def press(self, key: str) -> None:
         """Presses a key, such as ``ArrowLeft``."""
         for event in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=event, key=key)
+            self.call("Input.dispatchKeyEvent", type=event, key=key, **KEY_DETAILS.get(key, {}))
 
     def use_screen(self, width: int, *, dark: bool) -> None:
         """Shows the page in this width and colour scheme."""

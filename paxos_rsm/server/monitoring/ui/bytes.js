@@ -19,11 +19,33 @@ export function asText(bytes) {
 
 export const fromText = (text) => new TextEncoder().encode(text);
 
+const CONTROLS = /(?![\t\n\r])\p{Cc}/gu;
+const ONLY_BLANKS = /^[\s\p{Cf}]+$/u;
+// The second part matches what is not printable. The first one passes over the joiner within an emoji.
+const UNPRINTABLE = /(?<=[\p{ExtPict}\p{EMod}\ufe0f])\u200d(?=\p{ExtPict})|([\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/gu;
+
+/** Decodes UTF-8. Returns null if the bytes are not valid, have control characters, or would look like nothing. */
+export function asReadableText(bytes) {
+  const text = asText(bytes);
+  if (text === null || text.search(CONTROLS) >= 0 || ONLY_BLANKS.test(text)) return null;
+  return text;
+}
+
+/** Writes control characters as \x00, except for tabs and line ends. */
+export const withVisibleControls = (text) => text.replace(CONTROLS, (char) => escaped(fromText(char)));
+
 /** Returns text in one line for people: bytes that are not printable are written as \x00. */
 export function shown(bytes) {
   const text = asText(bytes);
-  if (text !== null) return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (char) => escaped(fromText(char)));
+  if (text !== null) return text.replace(UNPRINTABLE, (char, hidden) => (hidden ? escaped(fromText(char)) : char));
   return Array.from(bytes, (byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : escaped([byte]))).join("");
+}
+
+/** Returns the bytes in a field that was filled with `shown(original)`. \x00 is an escape only if that had some. */
+export function fromShown(text, original) {
+  if (shown(original) === asText(original)) return fromText(text);
+  const parts = text.split(/\\x([0-9a-f]{2})/);
+  return Uint8Array.from(parts.flatMap((part, at) => (at % 2 ? parseInt(part, 16) : [...fromText(part)])));
 }
 
 const hexadecimal = (byte) => byte.toString(16).padStart(2, "0");
@@ -61,6 +83,13 @@ export function prefixEnd(prefix) {
     }
   }
   return Uint8Array.of(0); // all keys from here on
+}
+
+/** Returns a negative number, 0 or a positive number, as the store orders keys. */
+export function compare(one, other) {
+  const at = one.findIndex((byte, index) => byte !== other[index]);
+  if (at < 0 || at >= other.length) return one.length - other.length;
+  return one[at] - other[at];
 }
 
 /** Returns the first key after this one. */

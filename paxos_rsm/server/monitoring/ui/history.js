@@ -1,40 +1,17 @@
 /* The earlier values of a key, also from before it was deleted, and a button that writes one of them again. */
 
-import { asText, fromBase64, toBase64, toHex } from "./bytes.js";
+import { fromBase64, toBase64 } from "./bytes.js";
 import { deletions } from "./deletions.js";
 import { make } from "./dom.js";
-import { confirmedWrite, trying } from "./feedback.js";
-import { change, read } from "./server_api.js";
+import { trying } from "./feedback.js";
+import { before } from "./reads.js";
+import { valueSheet } from "./values.js";
 import { count, number } from "./words.js";
 
 const EARLIER_AT_ONCE = 10;
-export const SHOWN_BYTES = 100_000; // a browser shows more, but slowly
 
-/** Returns a value for people: text, or bytes in hexadecimal. */
-export const readable = (value) => (asText(value) ?? toHex(value.subarray(0, SHOWN_BYTES))).slice(0, SHOWN_BYTES);
-
-/** Returns a key as it was before a revision, or undefined if it did not exist then or that is compacted. */
-export async function before(key, revision) {
-  try {
-    return await read(key, BigInt(revision) - 1n);
-  } catch (error) {
-    if (/compacted/.test(error.message)) return undefined;
-    throw error;
-  }
-}
-
-/** Writes an old value again, unless the key has changed since its `present` version; null: unless it exists. */
-export async function restore(key, kv, present, again) {
-  const value = fromBase64(kv.value);
-  if (!(await confirmedWrite(key, present, value, readable(value)))) return;
-  if (!(await change(key, value, present?.mod_revision ?? 0))) {
-    throw new Error("Somebody else has changed this key meanwhile, so it was not written. Reload the page to see it.");
-  }
-  again();
-}
-
-/** Returns the list of values before `newest`. `present` is the current version, or null if the key is deleted. */
-export function history(key, newest, present, again) {
+/** Returns the list of values before `newest`. `changes` is the key's KeyChanges, or null if nothing may be restored. */
+export function history(key, newest, changes) {
   const list = make("ol");
   const said = make("p", { class: "note", role: "status" });
   const more = make("button", { type: "button", click: showMore }, "Show earlier values");
@@ -42,6 +19,7 @@ export function history(key, newest, present, again) {
 
   async function showMore() {
     more.disabled = true;
+    said.replaceChildren();
     await trying(said, earlier);
     more.disabled = false;
   }
@@ -70,13 +48,13 @@ export function history(key, newest, present, again) {
   }
 
   function entry(kv) {
-    const error = make("p", { class: "error", role: "alert" });
-    const startRestore = () => trying(error, () => restore(key, kv, present, again));
+    const error = make("div", { class: "error", role: "alert" });
+    const restore = () => trying(error, () => changes.restore(kv, error));
     return make("li", {},
       make("div", { class: "version" },
         make("span", { class: "note" }, `Revision ${count(kv.mod_revision)}`),
-        make("button", { type: "button", click: startRestore }, "Restore")),
-      make("pre", { tabindex: 0 }, readable(fromBase64(kv.value))), error);
+        changes && make("button", { type: "button", class: "not-while-editing", click: restore }, "Restore")),
+      valueSheet(fromBase64(kv.value)), error);
   }
 
   return make("div", { class: "history" }, make("h3", {}, "History"), list, more, said);

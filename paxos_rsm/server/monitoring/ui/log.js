@@ -2,6 +2,7 @@
 
 import { fromBase64, fromText, prefixEnd, shown, toBase64 } from "./bytes.js";
 import { make } from "./dom.js";
+import { Denied } from "./errors.js";
 import { failure } from "./feedback.js";
 import { logPage } from "./server_api.js";
 import { count, plural, shortened } from "./words.js";
@@ -9,19 +10,30 @@ import { count, plural, shortened } from "./words.js";
 const ITEMS_SHOWN = 10, KEY_CHARS = 200;
 
 const view = document.getElementById("log");
-const [rows, note, older] = ["tbody", "[role=status]", "#log-older"].map((each) => view.querySelector(each));
+const [entriesBox, rows, note, older] = ["#log-entries", "tbody", "[role=status]", "#log-older"]
+  .map((each) => view.querySelector(each));
 let latestRequest = 0;
 
 view.querySelector("#log-refresh").addEventListener("click", () => showLog());
+
+/** Removes the entries, and drops the answers that are on their way. */
+export function clearLog() {
+  latestRequest++;
+  rows.replaceChildren();
+  note.replaceChildren();
+  older.hidden = true;
+}
 
 /** Loads the page that starts at `slot`, or else the newest one, and shows it below the `newer` entries. */
 export async function showLog(slot = 0, newer = []) {
   const request = ++latestRequest;
   const { entries = [], next_slot, more, error } = await logPage(slot).catch((error) => ({ error }));
+  const problem = error && await failure(error, "Only users with the role root may read the log.");
   if (request !== latestRequest) return;
+  entriesBox.hidden = error instanceof Denied;
   const all = [...newer, ...entries];
   rows.replaceChildren(...logRows(all));
-  note.replaceChildren(error ? failure(error) : more ? "" : "This server has no older entries.");
+  note.replaceChildren(problem ?? (more ? "" : "This server has no older entries."));
   older.hidden = !more;
   older.onclick = () => showLog(next_slot, all);
 }

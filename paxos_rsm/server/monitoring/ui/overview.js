@@ -39,6 +39,12 @@ export function showOverview(overview) {
     : make("p", { class: "note" }, "There were no slow requests."));
 }
 
+/** Removes all but the verdict. */
+export function clearOverview() {
+  showPlots([]);
+  for (const each of document.querySelectorAll("#overview > :not(#verdict)")) update(each);
+}
+
 /** Shows a sentence on top; the rest of the page stays. */
 export function showVerdict({ level, headline, detail }) {
   update(section("verdict"), make("h1", { class: level }, headline), make("p", { "aria-live": "off" }, detail));
@@ -169,8 +175,8 @@ const busyClient = ({ client, server, ...rates }) => make("li", {},
   make("span", { class: "note" }, `at ${server.status.name}`));
 
 const amounts = ({ writes_per_s, reads_per_s, watches, ...sizes }) => [
-  writes_per_s ? `${count(writes_per_s)} writes/s` : "",
-  reads_per_s ? `${count(reads_per_s)} reads/s` : "",
+  writes_per_s ? `${plural(Math.round(writes_per_s), "write")}/s` : "",
+  reads_per_s ? `${plural(Math.round(reads_per_s), "read")}/s` : "",
   watches ? `${count(watches)} ${number(watches) === 1 ? "watch" : "watches"}` : "",
   ...HELD.map((kind) => sizes[`${kind}_bytes`] && `${size(sizes[`${kind}_bytes`])} of ${kind}s`),
 ].filter(Boolean).join(", ");

@@ -1,41 +1,37 @@
 /* Requests to the server that the page comes from. The token of a login is kept here, in memory only. */
 
-import { fromText, toBase64 } from "./bytes.js";
+import { LoginNeeded, NoAnswer, errorOf } from "./errors.js";
 
 const OVERVIEW_MS = 10_000;
 const CALL_MS = 30_000; // the first call loads the JSON API, which takes long on a busy server
-const NEED_LOGIN = /user name is empty|invalid auth token|revision of auth store is old/;
 
 let token = "";
+let user = null; // null: not known yet; "": the cluster has no access control
+let usersRequests = new AbortController();
 
-/** Part of all reads. `serializable`: the server answers from its own copy, which may be old, without the leader. */
-export const reading = { serializable: false };
+const silence = () => { throw new NoAnswer(); };
 
-/** The server refuses this request without a login. */
-export class LoginNeeded extends Error {}
-
-const silence = () => { throw new Error("The server does not answer."); };
-
-async function ask(path, body, patienceMs) {
-  const used = token;
-  const request = { headers: used ? { Authorization: used } : {}, signal: AbortSignal.timeout(patienceMs) };
+async function ask(path, body, timeoutMs, used = token) {
+  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), usersRequests.signal]);
+  const request = { headers: used ? { Authorization: used } : {}, signal };
   if (body !== undefined) Object.assign(request, { method: "POST", body });
+  const tokenBefore = token;
   const response = await fetch(path, request).catch(silence);
   if (response.ok) return response;
   let message = (await response.text().catch(silence)).trim() || `The server answered with status ${response.status}.`;
   try {
     const answer = JSON.parse(message);
-    message = answer.message ?? answer.error ?? message;
+    message = answer.message ?? answer.error?.message ?? answer.error ?? message;
   } catch {
     // It is plain text.
   }
-  if (!NEED_LOGIN.test(message)) throw new Error(message);
-  if (used === token) throw new LoginNeeded(message);
-  return ask(path, body, patienceMs); // the user has logged in meanwhile
+  const error = errorOf(message, response.status);
+  if (error instanceof LoginNeeded && token !== tokenBefore) return ask(path, body, timeoutMs); // logged in meanwhile
+  throw error;
 }
 
-async function send(path, request, patienceMs) {
-  const response = await ask(path, request && JSON.stringify(request), patienceMs);
+async function send(path, request, timeoutMs, used = token) {
+  const response = await ask(path, request && JSON.stringify(request), timeoutMs, used);
   return response.json().catch(silence);
 }
 
@@ -51,7 +47,7 @@ export async function* stream(method, requests) {
       const lines = (waiting + value).split("\n");
       waiting = lines.pop();
       for (const { result, error } of lines.map((line) => JSON.parse(line))) {
-        if (!result) throw new Error(error.message);
+        if (!result) throw errorOf(error.message);
         yield result;
       }
     }
@@ -61,7 +57,11 @@ export async function* stream(method, requests) {
 }
 
 /** Returns what the server knows of the cluster: OverviewResponse in protos/paxos_rsm/v1/admin.proto. */
-export const overview = () => send("overview", undefined, OVERVIEW_MS);
+export async function overview() {
+  const answer = await send("overview", undefined, OVERVIEW_MS);
+  user = answer.user ?? "";
+  return answer;
+}
 
 /** Returns the entries up to `slot`, newest first: LogResponse in the same file. Slot 0 is the newest. */
 export const logPage = (slot) => send(`log?slot=${slot}`, undefined, CALL_MS);
@@ -69,27 +69,22 @@ export const logPage = (slot) => send(`log?slot=${slot}`, undefined, CALL_MS);
 /** Calls a method of etcd's JSON API, such as `kv/range`. */
 export const call = (method, request) => send(`v3/${method}`, request, CALL_MS);
 
+/** Returns the name in the login or in the certificate, or "" without access control. */
+export async function userName() {
+  if (user === null) await overview();
+  return user;
+}
+
+/** Whether the page has worked for another user than this one. */
+export const isOtherUser = (name) => Boolean(user) && name !== user;
+
+/** Ends the requests of another user, so that this one neither sees their answers nor continues their changes. */
 export async function logIn(name, password) {
-  token = "";
-  ({ token } = await call("auth/authenticate", { name, password }));
-}
-
-/** Returns a key with its metadata, or undefined. `revision`: as it was then. */
-export async function read(key, revision = 0) {
-  const { kvs = [] } = await call("kv/range", { ...reading, key: toBase64(key), revision: String(revision) });
-  return kvs[0];
-}
-
-/** Writes or deletes (`value` null) a key, if it was last changed at `revision`; 0: if it does not exist.
- *
- * Returns whether it was done.
- */
-export async function change(key, value, revision) {
-  const name = toBase64(key);
-  const put = { key: name, value: toBase64(value ?? fromText("")), ignore_lease: Boolean(Number(revision)) };
-  const { succeeded = false } = await call("kv/txn", {
-    compare: [{ key: name, target: "MOD", result: "EQUAL", mod_revision: String(revision) }],
-    success: [value === null ? { request_delete_range: { key: name } } : { request_put: put }],
-  });
-  return succeeded;
+  const answer = await send("v3/auth/authenticate", { name, password }, CALL_MS, "");
+  if (isOtherUser(name)) {
+    usersRequests.abort();
+    usersRequests = new AbortController();
+  }
+  token = answer.token;
+  user = name;
 }

@@ -24,7 +24,7 @@ export function serversSection({ asked, servers }) {
     ["Memory", ({ status }) => size(status.memory_bytes)],
     ["Disk free", (server) => size(server.disk_free_bytes), (server) => server.disk_full],
     ["Running for", (server) => period(number(server.at_ms) - number(server.started_at_ms))],
-    ["Version", ({ status }) => make("span", { class: "version", title: status.version }, status.version)],
+    ["Version", ({ status }) => make("span", { class: "version" }, status.version)],
     ...(servers.some(({ status }) => status.machine_class) ? [MACHINE_ROW] : []),
     ...(servers.some(({ status }) => status.code_version) ? VERSION_ROWS : []),
     ...(servers.length > 1 ? servers.map(roundTripRow) : []),

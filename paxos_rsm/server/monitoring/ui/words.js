@@ -14,6 +14,7 @@ export const plural = (amount, word) => `${count(amount)} ${word}${number(amount
 
 /** 1234567 -> "1.18 MiB" */
 export function size(field) {
+  if (number(field) < 1024) return plural(field, "byte");
   return scaled(number(field), 1024, ["bytes", "KiB", "MiB", "GiB", "TiB"]);
 }
 

@@ -1,0 +1,164 @@
+/* Leads the user through a change of a key: asks first, shows that it is pending, and says what happened. */
+
+import { asText, fromBase64, shown } from "./bytes.js";
+import { lastDeletion } from "./deletions.js";
+import { make } from "./dom.js";
+import { Denied } from "./errors.js";
+import { failure } from "./feedback.js";
+import { jsonError } from "./json_text.js";
+import { KeyWriter, Outcome } from "./key_writer.js";
+import { pending } from "./panel.js";
+import { confirmed } from "./questions.js";
+import { isQueueEntry, leaseLeftMs } from "./reads.js";
+import { readRights } from "./rights.js";
+import { valueSheet } from "./values.js";
+import { period } from "./words.js";
+
+export const NOT_RESTORABLE = "This key was a place in a lock, an election or a group. Only its client may create it.";
+const REFRESH = "Refresh to see the key as it is now.";
+
+/** The changes that one view makes to a key. Each method shows its progress and its failure in `place`.
+ *
+ * `seen` is the version that the view shows, or undefined. `former` is the last version of a key that does not exist.
+ * `done` is called after a change, with a notice that may be empty.
+ */
+export class KeyChanges {
+  #writer;
+  #former;
+  #done;
+
+  constructor(key, { seen, former }, done) {
+    this.key = key;
+    this.#writer = new KeyWriter(key, seen);
+    this.#former = former;
+    this.#done = done;
+  }
+
+  /** Writes a draft. After a conflict it shows the key's new state, which the next call replaces. */
+  async save(bytes, place) {
+    const refusal = await this.#write(bytes, this.#former, place);
+    if (!refusal) return;
+    const { reason, present, former } = refusal;
+    this.#writer = new KeyWriter(this.key, present);
+    this.#former = former;
+    if (present) {
+      const value = valueSheet(fromBase64(present.value));
+      place.replaceChildren(`${reason} The key now has:`, value, "Save again to replace it with your value.");
+    } else {
+      place.replaceChildren(`${reason} Save again to create it.`);
+    }
+  }
+
+  /** Writes the value of an earlier version. */
+  async restore(kv, place) {
+    const former = this.#former?.lease ? this.#former : kv;
+    const refusal = await this.#write(fromBase64(kv.value), former, place);
+    if (refusal) place.replaceChildren(`${refusal.reason} ${REFRESH}`);
+  }
+
+  async create(bytes, place) {
+    const refusal = await this.#change(bytes, undefined, place);
+    if (!refusal) return;
+    const reason = refusal.outcome === Outcome.CONFLICT ? "This key exists already." : refusal.reason;
+    place.replaceChildren(`${reason} Open it to change it.`);
+  }
+
+  async remove(place) {
+    if (!(await confirmed(`Delete ${shown(this.key)}?`, "Delete", { isDangerous: true }))) return;
+    const refusal = await this.#change(null, undefined, place);
+    if (!refusal) return;
+    if (refusal.present) place.replaceChildren(`${refusal.reason} ${REFRESH}`);
+    else this.#done("The key was already gone.");
+  }
+
+  /** Asks, and then writes. A key that no longer exists gets the lease of its `former` version, if that still exists. */
+  async #write(bytes, former, place) {
+    const { seen } = this.#writer;
+    if (seen || !former?.lease) {
+      const note = seen?.lease ? "The key keeps its lease." : "";
+      const isAgreed = await this.#ask(bytes, "Write", { note, warning: jsonWarning(seen, bytes) });
+      return isAgreed ? this.#change(bytes, undefined, place) : null;
+    }
+    if (isQueueEntry(former)) {
+      place.replaceChildren(NOT_RESTORABLE);
+      return null;
+    }
+    const leftMs = await pending(place, "Checking the key's lease…", () => leaseLeftMs(former.lease));
+    if (!place.isConnected) return null;
+    if (leftMs === null) {
+      const warning = "The key had a lease, which has ended. Without a lease, the key is permanent and never expires.";
+      const isAgreed = await this.#ask(bytes, "Write without a lease", { warning });
+      return isAgreed ? this.#change(bytes, undefined, place) : null;
+    }
+    const note = `The key gets its lease back, which ends in ${period(leftMs)}.`;
+    const isAgreed = await this.#ask(bytes, "Write", { note });
+    return isAgreed ? this.#change(bytes, former.lease, place) : null;
+  }
+
+  #ask(bytes, action, { note, warning }) {
+    const details = [valueSheet(bytes), note ? make("p", {}, note) : null];
+    return confirmed(`Write this value to ${shown(this.key)}?`, action, { warning, details });
+  }
+
+  /** Returns a refusal, `{outcome, reason, present, former}`, if the key has changed. Handles all other outcomes. */
+  async #change(bytes, lease, place) {
+    let result;
+    try {
+      result = await pending(place, bytes ? "Saving…" : "Deleting…", async () =>
+        this.#withReason(await this.#writer.change(bytes, lease), bytes));
+    } catch (error) {
+      const state = this.#writer.isInDoubt
+        ? "It is not known whether your change was made. If you try again, the page checks that first."
+        : "Nothing was changed.";
+      place.replaceChildren(`${state} `, await this.#failure(error, lease));
+      return null;
+    }
+    switch (result.outcome) {
+      case Outcome.DONE:
+        this.#done("");
+        return null;
+      case Outcome.DONE_UNANSWERED:
+        this.#done(`The server's answer was lost, but ${bytes ? "your value was written" : "the key was deleted"}.`);
+        return null;
+      case Outcome.NOT_YET:
+        place.replaceChildren("The server has not confirmed your change, and the key is unchanged so far. Try again.");
+        return null;
+      default:
+        return result;
+    }
+  }
+
+  async #failure(error, lease) {
+    if (error instanceof Denied && lease && (await readRights()).mayChange(this.key)) {
+      return "The key's lease also has keys that you may not write, so you may not use that lease.";
+    }
+    return failure(error, "You may not change this key.");
+  }
+
+  /** Adds the words for a key that has changed, and its `former` version if it is gone. */
+  async #withReason(result, bytes) {
+    const { outcome, present } = result;
+    if (![Outcome.EARLIER_DONE, Outcome.REPLACED, Outcome.CONFLICT].includes(outcome)) return result;
+    const former = present ?? (await lastDeletion(this.key)).kv ?? this.#writer.seen;
+    const hasExpired = !present && Boolean(former?.lease) && (await leaseLeftMs(former.lease)) === null;
+    const refused = `it was not ${bytes ? "written" : "deleted"}`;
+    let reason;
+    if (outcome === Outcome.EARLIER_DONE) {
+      reason = "Your earlier change was made, although its answer was lost. This one was not made.";
+    } else if (outcome === Outcome.REPLACED) {
+      reason = `Your unconfirmed change was made, but the key ${present ? "has changed" : "has gone"} since.`;
+    } else if (hasExpired) {
+      reason = `The key's lease has expired or was revoked, and the key is gone, so ${refused}.`;
+    } else {
+      reason = `Somebody else has ${present ? "changed" : "deleted"} this key meanwhile, so ${refused}.`;
+    }
+    return { ...result, reason, former };
+  }
+}
+
+/** Returns a warning if `bytes` would replace JSON with something else. */
+function jsonWarning(current, bytes) {
+  if (!current || jsonError(asText(fromBase64(current.value)))) return "";
+  const error = jsonError(asText(bytes));
+  return error && `The current value is JSON, but the new value is not valid JSON. ${error}.`;
+}

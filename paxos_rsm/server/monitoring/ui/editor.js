@@ -1,0 +1,22 @@
+/* The field in which the user edits a value. */
+
+import { asReadableText, fromHex, fromText, toHex } from "./bytes.js";
+import { make } from "./dom.js";
+import { trying } from "./feedback.js";
+
+/** Replaces the content of `box` with the editor. `changes` is the key's KeyChanges. */
+export function showEditor(box, value, changes, cancel) {
+  const text = asReadableText(value);
+  const isText = text !== null && !text.includes("\r"); // a field replaces line ends such as \r\n
+  const field = make("textarea", { "aria-label": "New value", rows: 12, spellcheck: "false" });
+  field.defaultValue = isText ? text : toHex(value);
+  const said = make("div", { class: "error", role: "alert" });
+  const save = () => trying(said, () => changes.save(isText ? fromText(field.value) : fromHex(field.value), said));
+  box.replaceChildren(
+    isText ? "" : make("p", { class: "note" }, "A text field would hide or change parts of this value, so edit its bytes."),
+    field, said,
+    make("div", { class: "actions" },
+      make("button", { type: "button", class: "primary", click: save }, "Save"),
+      make("button", { type: "button", click: cancel }, "Cancel")));
+  field.focus();
+}

@@ -1,0 +1,33 @@
+/* The panel beside the key list. It knows whether it holds work that would be lost: a draft or a pending change. */
+
+import { make } from "./dom.js";
+
+const panel = document.getElementById("key-content");
+
+export const showInPanel = (...content) => panel.replaceChildren(...content);
+
+/** Whether the user has changed a field. A field's `defaultValue` is the text that the page has put there. */
+export function hasDraft() {
+  return [...panel.querySelectorAll("textarea, [type=text]")].some((field) => field.value !== field.defaultValue);
+}
+
+export const isPending = () => panel.querySelector(".pending") !== null;
+
+/** Runs `work` while `place` shows `text`, and the panel accepts neither clicks nor typing. Returns its result. */
+export async function pending(place, text, work) {
+  const focused = document.activeElement;
+  const controls = [...panel.querySelectorAll("button, textarea, [type=text]")].filter((each) => !each.disabled);
+  for (const control of controls) control.disabled = true;
+  place.replaceChildren(make("span", { class: "pending" }, text));
+  try {
+    return await work();
+  } finally {
+    place.replaceChildren();
+    for (const control of controls) control.disabled = false;
+    if (document.activeElement === document.body) focused.focus();
+  }
+}
+
+addEventListener("beforeunload", (event) => {
+  if (hasDraft() || isPending()) event.preventDefault();
+});

@@ -1,0 +1,166 @@
+"""What the web page shows of keys and values: all of it, or a true notice."""
+
+import json
+import random
+
+import pytest
+
+from tests.integration.monitoring.page_stage import BROWSER_MARKS
+from tests.integration.waiting import eventually
+
+pytestmark = BROWSER_MARKS
+
+CUT = "Only the first"
+
+
+def sheet(stage, selector="#key pre"):
+    return stage.browser.run("return document.querySelector($0).textContent", selector)
+
+
+def test_long_bytes_have_a_notice_and_can_be_shown_or_downloaded(stage, tmp_path):
+    value = random.Random(1).randbytes(40_000)
+    stage.kv.put("long/bytes", value)
+    stage.open("keys?key=long/bytes")
+    stage.shows(f"{CUT} 83 % of this value (39.1 KiB)", "#key")
+    stage.browser.call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
+    stage.click("Download")
+    file = tmp_path / "value.bin"
+    eventually(lambda: file.exists() and file.read_bytes() == value, "downloaded value")
+    stage.click("Show all")
+    assert bytes.fromhex(sheet(stage)) == value
+    assert CUT not in stage.browser.text("#key")
+
+
+def test_the_notice_follows_the_form_that_is_shown(stage):
+    items = [{"n": number} for number in range(7_000)]
+    value = json.dumps(items, separators=(",", ":"))
+    stage.kv.put("long/json", value)
+    stage.open("keys?key=long/json")
+    stage.shows("version 1", "#key")
+    assert sheet(stage) == value
+    assert CUT not in stage.browser.text("#key")
+    stage.browser.click("JSON")
+    assert CUT in stage.browser.text("#key")
+    stage.click("Show all")
+    assert json.loads(sheet(stage)) == items
+
+    # These are more bytes than the page shows, but fewer characters.
+    stage.kv.put("long/text", "ü" * 60_000)
+    stage.open("keys?key=long/text")
+    stage.shows("version 1", "#key")
+    assert sheet(stage) == "ü" * 60_000
+    assert CUT not in stage.browser.text("#key")
+
+
+def test_a_long_value_has_a_notice_in_the_history_in_a_question_and_in_a_conflict(stage):
+    long = "x" * 150_000 + "end"
+    stage.kv.put("long/old", long)
+    stage.kv.put("long/old", "short")
+    stage.open("keys?key=long/old")
+    stage.click("Show earlier values")
+    stage.click("Show all", "#key ol")
+    assert sheet(stage, "#key ol pre") == long
+    stage.click("Restore")
+    stage.click("Show all", "#confirm")
+    assert sheet(stage, "#confirm pre") == long
+    stage.click("Cancel", "#confirm")
+
+    stage.edit("mine")
+    stage.kv.put("long/old", long)
+    stage.save()
+    stage.click("Show all")
+    assert sheet(stage, "#key .error pre") == long
+
+
+@pytest.mark.parametrize("value", [b"\0\0\0\x07", b"\x08\x01a", b"\n", "\u200b".encode()])
+def test_a_short_binary_value_opens_as_bytes(stage, value):
+    stage.kv.put("binary", value)
+    stage.kv.put("binary", value)
+    stage.open("keys?key=binary")
+    stage.click("Show earlier values")
+    stage.shows("hexadecimal", "#key ol")
+    assert sheet(stage) == sheet(stage, "#key ol pre") == value.hex(" ")
+    stage.click("Edit")
+    assert stage.draft() == value.hex(" ")
+
+
+def test_an_open_key_can_be_refreshed(stage):
+    stage.open("keys?prefix=fresh&key=fresh")
+    stage.shows("This key does not exist", "#key")
+    stage.kv.put("fresh", "1")
+    stage.click("Refresh")
+    stage.shows("1 byte · version 1", "#key")
+    stage.shows("1 key", "#key-list")
+    stage.kv.put("fresh", "2" * 1_001)
+    stage.click("Refresh")
+    stage.shows("1,001 bytes · version 2", "#key")
+
+
+def test_skipping_to_the_content_keeps_the_view(stage):
+    stage.open("keys?prefix=skip")
+    stage.shows("No key", "#key-list")
+    stage.browser.click("Skip to the content")
+    assert stage.browser.run("return [location.hash, document.activeElement.id]") == [
+        "#/keys?prefix=skip",
+        "content",
+    ]
+
+
+@pytest.mark.parametrize("folder", ["👩‍💻/".encode(), "a\u200bb/".encode(), b"\xff\n/", rb"C:\x86/"])
+def test_search_and_new_keys_work_in_a_folder_with_an_unusual_name(stage, folder):
+    page = stage.browser
+    stage.kv.put(folder + b"apple", "1")
+    stage.kv.put(folder + b"pear", "1")
+    stage.open("keys?prefix=" + "".join(f"%{byte:02x}" for byte in folder))
+    stage.shows("2 keys", "#key-list")
+    name = page.run("return document.querySelector('#key-list input').value")
+    page.type("#key-list input", name + "pe")
+    stage.shows("1 key", "#key-list")
+    page.type("#key-list input", name + "ear")
+    stage.shows("only the beginning", "#key-list")
+    stage.click("New key", "#key-list")
+    stage.shows("New key", "#key")
+    page.type("#key textarea", "new")
+    stage.click("Create")
+    stage.shows("version 1", "#key")
+    assert stage.kv.get(folder + b"ear").value == b"new"
+
+
+def test_enter_in_an_empty_form_creates_no_key(stage):
+    page = stage.browser
+    stage.open("keys?prefix=form/&new")
+    stage.shows("New key", "#key")
+    page.press("Enter")
+    stage.shows("Complete the key's name", "#key")
+    page.type("#key textarea", "value")
+    stage.click("Create")
+    stage.shows("folder", "#confirm")
+    stage.click("Cancel", "#confirm")
+    page.type("#key input", "form/name")
+    page.press("Enter")
+    stage.shows("version 1", "#key")
+    assert [kv.key for kv in stage.kv.range(prefix="form/")] == [b"form/name"]
+    assert page.run("return location.hash").endswith("key=form/name")
+
+
+def test_released_locks_are_not_among_the_deleted_keys(stage):
+    kv = stage.kv
+    with kv.lease(600) as lease:
+        # Neither a name like that of a lock nor a lease makes a key a lock.
+        kv.put("work/694d8f0c1a2b3c04", "1", lease=lease)
+    for _ in range(60):
+        with kv.lock("work/lock"):
+            (entry,) = kv.range(prefix="work/lock/")
+    stage.open("keys?prefix=work/&deleted=100000")
+    stage.shows("1 key deleted", "#key-list")
+    assert stage.browser.text("#key-list ul") == "work/694d8f0c1a2b3c04"
+    stage.go(f"keys?key={entry.key.decode()}")
+    stage.shows("a place in a lock", "#key")
+    assert "Restore" not in stage.buttons()
+
+
+def test_a_deletion_at_the_compacted_revision_does_not_break_the_list(stage):
+    stage.kv.put("edge/1", "1")
+    stage.kv.compact(stage.kv.delete("edge/1").revision)
+    stage.open("keys?prefix=edge/&deleted=100000")
+    stage.shows("No key deleted", "#key-list")
