@@ -124,7 +124,7 @@ STORE = (
     Mutant(
         name="full-store-drops-kept-history",
         at="machines.kv.store:MultiVersionStore.expired_revision",
-        old="self.revision - rules.kept_revisions",
+        old="self.revision_before(rules.kept_revisions)",
         new="self.revision",
         rule="the rules of the store",
         why="a full store drops versions that are within the retention",

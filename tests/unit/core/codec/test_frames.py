@@ -27,6 +27,7 @@ def test_what_is_encoded_decodes_to_the_same():
 def test_the_frames_that_a_server_builds():
     assert decode_frame(commands_frame(9, 3, 2, (b"a", b""))) == Frame(9, 3, 2, [b"a", b""])
     assert decode_frame(register_frame(5, 60_000)) == Frame(commands=[], register=RegisterSession(5, 60_000))
+    assert decode_frame(register_frame(5, 1, time_ms=2**41)).register == RegisterSession(5, 1, 2**41)
     assert decode_frame(expire_frame(9, 0)) == Frame(commands=[], expire=Expire(9, 0))
     assert decode_frame(timeouts_frame([Timeout(-4, 7)])) == Frame(commands=[], timeouts=(Timeout(-4, 7),))
 
