@@ -163,7 +163,7 @@ async def test_pages_of_the_comparison_shrink_until_they_arrive_in_time(clusters
 
 @pytest.mark.slow
 async def test_writes_are_refused_while_a_member_is_down(monkeypatch, capsys):
-    """The first server has not met the missing member since its restart, so the second one sets the alarm."""
+    """The first server sets the alarm, although it has not met the missing member since its restart."""
     monkeypatch.setattr(mirroring, "PAUSE_S", 0.01)
     async with InProcessCluster(3) as source, InProcessCluster(1) as copy, source.client() as client:
         await client.put("a", "1")
@@ -174,7 +174,7 @@ async def test_writes_are_refused_while_a_member_is_down(monkeypatch, capsys):
             [GlobalOptions(endpoints=tuple(each.endpoints)) for each in (source, copy)], refuse_writes=True
         )
         printed = capsys.readouterr()
-        assert "upgrade or start: n3. Or remove that member" in printed.err
+        assert "the source refuses writes now" in printed.err
         assert "both clusters are at revision 2" in printed.out
         with pytest.raises(Exception, match="corrupt cluster"):
             await client.put("late", "1")
