@@ -9,17 +9,35 @@ import { call } from "./server_api.js";
 const KEYS_AT_ONCE = 100; // a transaction may have 128 operations, unless --max-txn-ops is lower
 const MAY_END_IN_LEASE = /\/-?[0-9a-f]{1,16}$/;
 
-/** Returns the deletions after revision `since`, or after the last compaction, the newest first. */
-export async function deletions(range, since = 1n) {
+/** Returns the deletions after a revision, the newest first. Throws Compacted if the store does not have it. */
+async function deletionsAfter(range, revision) {
   const found = [];
-  try {
-    for await (const event of eventsSince(range, since, ["NOPUT"])) found.push(event.kv);
-  } catch (error) {
-    if (error instanceof Compacted) return deletions(range, error.revision);
-    throw error;
+  for await (const event of eventsSince(range, revision, ["NOPUT"])) found.push(event.kv);
+  // If the store was compacted at this revision, a key that was deleted then has no value left.
+  return found.filter((deletion) => BigInt(deletion.mod_revision) > revision).reverse();
+}
+
+/** Returns all deletions since the last compaction, the newest first. A watch from there crosses every gap. */
+export async function deletions(range) {
+  for (let oldest = 1n; ;) {
+    try {
+      return await deletionsAfter(range, oldest);
+    } catch (error) {
+      if (!(error instanceof Compacted)) throw error;
+      oldest = error.revision;
+    }
   }
-  // If the store was compacted at `since`, a key that was deleted then has no value left.
-  return found.filter((deletion) => BigInt(deletion.mod_revision) > since).reverse();
+}
+
+/** Returns `{found, isWhole}`: the deletions after a revision, or all of them if the store does not have it. */
+async function recentDeletions(range, revision) {
+  try {
+    if (revision > 1n) return { found: await deletionsAfter(range, revision), isWhole: false };
+  } catch (error) {
+    // The revision may be in the gap that a restore leaves. The history before the gap is still there.
+    if (!(error instanceof Compacted)) throw error;
+  }
+  return { found: await deletions(range), isWhole: true };
 }
 
 /** Returns `{deletion, kv}`: the last deletion of a key and the version before it. Either may be undefined. */
@@ -28,13 +46,14 @@ export async function lastDeletion(key) {
   return { deletion, kv: deletion && await before(key, deletion.mod_revision) };
 }
 
-/** Returns up to `most` keys that were deleted since a revision and do not exist now, the newest first.
+/** Returns `{keys, isWhole}`: up to `most` keys that were deleted after a revision and do not exist now.
  *
- * Leaves out released locks.
+ * The newest is first, and released locks are left out. `isWhole`: the search has covered the whole history.
  */
 export async function deletedKeys(range, since, most) {
+  const { found: recent, isWhole } = await recentDeletions(range, since);
   const newest = new Map();
-  for (const deletion of await deletions(range, since)) {
+  for (const deletion of recent) {
     if (!newest.has(deletion.key)) newest.set(deletion.key, deletion);
   }
   const candidates = [...newest.values()];
@@ -44,7 +63,7 @@ export async function deletedKeys(range, since, most) {
     const answers = await readAll(batch.map(({ key }) => ({ key, count_only: true })));
     found.push(...batch.filter((_, index) => !answers[index].count));
   }
-  return found.slice(0, most).map(({ key }) => fromBase64(key));
+  return { keys: found.slice(0, most).map(({ key }) => fromBase64(key)), isWhole };
 }
 
 /** A deletion does not name the key's lease, so this reads the version before it. */

@@ -81,8 +81,7 @@ async function deleted(view, open) {
   const range = rangeOf(view);
   const { header } = await call("kv/range", { ...reading, ...range, count_only: true });
   const revisions = BigInt(asText(view.deleted));
-  const isWhole = BigInt(header.revision) - revisions <= 1n;
-  const keys = await deletedKeys(range, isWhole ? 1n : BigInt(header.revision) - revisions, PAGE_KEYS);
+  const { keys, isWhole } = await deletedKeys(range, BigInt(header.revision) - revisions, PAGE_KEYS);
   const further = address({ ...view, deleted: fromText(String(revisions * LOOK_BACK_FACTOR)) });
   const place = isWhole ? "since the last compaction" : `in the last ${plural(revisions, "revision")}`;
   let told = `${keys.length ? plural(keys.length, "key") : "No key"} deleted ${place}, not counting released locks.`;

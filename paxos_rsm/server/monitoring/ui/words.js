@@ -6,8 +6,8 @@ const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 /** Returns a field of an answer as a number. */
 export const number = (field) => Number(field ?? 0);
 
-/** 48211 -> "48,211" */
-export const count = (field) => GROUPED.format(number(field));
+/** 48211 -> "48,211". Digits in a text stay exact, because they are not converted to a number. */
+export const count = (field) => GROUPED.format(field ?? 0);
 
 /** (1, "server") -> "1 server"; (2, "server") -> "2 servers" */
 export const plural = (amount, word) => `${count(amount)} ${word}${number(amount) === 1 ? "" : "s"}`;
