@@ -25,7 +25,7 @@ JUMPS = (
     ),
     Mutant(
         name="jump-passes-the-clock",
-        at="machines.kv.gaps:revision_after_jump",
+        at="util.revision_jumps:revision_after_jump",
         old="if TIMED_REVISION_MIN <= revision < time_us:",
         new="if False:",
         rule=RULE,

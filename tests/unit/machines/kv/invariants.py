@@ -1,7 +1,7 @@
 from collections import Counter
 
-from paxos_rsm.machines.kv.gaps import is_jump
 from paxos_rsm.machines.kv.records import KEY, LEASE, LEASE_BYTES, MOD, VERSION, bytes_of, mod_of
+from paxos_rsm.util.revision_jumps import is_jump
 
 
 def require_invariants(store):

@@ -11,9 +11,9 @@ from paxos_rsm.etcd.files.etcd_database import read_store
 from paxos_rsm.etcd.kv_hash import revision_error
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv import types as t
-from paxos_rsm.machines.kv.gaps import JUMP_MIN, may_be_lost, revision_after_jump
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.util.revision_jumps import JUMP_MIN, may_be_lost, revision_after_jump
 from tests.support.databases import database_of, opened
 from tests.unit.machines.kv.invariants import require_invariants
 
