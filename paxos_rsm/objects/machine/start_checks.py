@@ -22,10 +22,16 @@ ONLY_READ = ("__repr__", "__str__", "__eq__")
 """Methods that often use ``__dict__``, and do not change it."""
 
 
-def lost_changes(replicated: Any) -> Iterator[str]:
-    """Yields a message for each attribute of a new object, or of its record classes, whose changes would be lost."""
-    yield from _lost_in_constructor(replicated)
-    yield from _users_of_dict(type(replicated))
+def object_to_lost_changes(replicated: Any) -> None:
+    """Records an objection for each way in which a change of a new object would be lost."""
+    definition = definition_of(type(replicated))
+    definition.object_to(*_lost_in_constructor(replicated))
+    definition.object_to(*_users_of_dict(definition.cls))
+    definition.object_to(*_unstored_attributes(replicated))
+
+
+def _unstored_attributes(replicated: Any) -> Iterator[str]:
+    """Yields a message for each mutable attribute of an object, or of its record classes, that is not stored."""
     definition = definition_of(type(replicated))
     nodes = [node for root in definition.nodes.values() for node, _ in root.walk()]
     stored = {each.cls: each.parts for each in nodes if isinstance(each, RecordNode)}

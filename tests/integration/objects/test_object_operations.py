@@ -48,8 +48,8 @@ def test_a_field_is_renamed_a_type_changed_and_a_folder_removed(new_cluster, tmp
         paxos_rsm("call", name, "add", "bolt", "500")
     file = tmp_path / "shop.json"
     file.write_bytes(dump := paxos_rsm("object", "dump", "shop"))
-    for name in ("gone/", "shop"):
-        paxos_rsm("object", "delete", name)
+    paxos_rsm("object", "delete", "gone/", "--all")
+    paxos_rsm("object", "delete", "shop")
 
     # Deploys the changed class, without the folder.
     if not is_rolling:

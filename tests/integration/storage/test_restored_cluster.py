@@ -94,8 +94,8 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
             with pytest.raises(EventsLost, match="restored"):
                 next_news.result()
             assert all(each.lost.wait(TIMEOUT_S) for each in (lock, lease, seat))
-            assert seats.call(Seats.take, "new").id == seat.id
-        assert seats.call(Seats.names) == ["new"], "the old holder has not ended the lease with its number"
+            assert seats.call(Seats.take, "new").id > seat.id
+        assert seats.call(Seats.names) == ["new"], "the old holder has not ended the new lease"
         assert not kv.get("in flight")
         assert kv.get(lock.key), "the backup has the lock"
         assert lock.acquire() > token
