@@ -78,6 +78,10 @@ class KeyNotFound(errors.InvalidArgument):
     """A put was to keep the value or the lease of a key that does not exist."""
 
 
+class KeyExpires(errors.InvalidArgument):
+    """A swap did not say what happens to the lease of its key."""
+
+
 class TooManyOperations(errors.InvalidArgument):
     """A transaction exceeds ``--max-txn-ops``."""
 
