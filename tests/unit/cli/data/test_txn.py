@@ -166,6 +166,25 @@ def test_text_that_arrives_late_prevents_the_transaction(server):
     assert not stored(server)
 
 
+class OpenPipe(io.BytesIO):
+    def read1(self, size):
+        piece = super().read1(size)
+        assert piece, "this read would wait for the writer"
+        return piece
+
+
+def test_interactive_mode_does_not_wait_for_the_end_of_a_pipe(server):
+    assert run("txn", "-i", stdin=OpenPipe(b"\nput a 1\n\n\n\n")).output.endswith("SUCCESS\n\nOK\n")
+
+
+@pytest.mark.parametrize("rest", [b"get a\n", b"get a"])
+def test_interactive_mode_refuses_text_that_arrives_with_the_transaction(server, rest):
+    result = run("txn", "-i", stdin=OpenPipe(b"\n\nput a 1\n\n" + rest))
+    assert result.exit_code == 3
+    assert "'get a'" in result.stderr
+    assert not stored(server)
+
+
 def test_a_terminal_is_not_read_beyond_the_transaction(server, monkeypatch):
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True, raising=False)
     assert run("txn", stdin=SlowInput(b"\nput a 1\n\n\nget a\n")).output == "SUCCESS\n\nOK\n"
