@@ -188,6 +188,10 @@ class KeptAlive(abc.ABC):
             return False
         return self._is_inherited or self._loop.is_closed() or steady_s() >= self._deadline
 
+    def _may_have_expired(self) -> bool:
+        """Whether the time of the last renewal is over. Also applies to a lease that is no longer renewed."""
+        return steady_s() >= self._deadline
+
     def when_lost(self, call: Callable[[], None]) -> None:
         """Calls ``call`` on the event loop when the lease is lost, or at once if it is already lost."""
         self._calls_when_lost.append(call)

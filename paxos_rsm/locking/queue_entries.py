@@ -138,6 +138,12 @@ def release(key: bytes, revision: int | None) -> pb.TxnRequest:
     return _deletion(key, [] if revision is None else [_is_created_at(key, revision)])
 
 
+def presence(queue_entry: QueueEntry) -> pb.TxnRequest:
+    """Returns the transaction that changes nothing, and succeeds if the entry's key still exists with its lease."""
+    has_lease = pb.Compare(key=queue_entry.key, target=pb.Compare.LEASE, lease=queue_entry.lease)
+    return pb.TxnRequest(compare=[_is_created_at(queue_entry.key, queue_entry.revision), has_lease])
+
+
 def withdrawal(queue_entry: QueueEntry) -> pb.TxnRequest:
     """Returns the transaction that deletes an entry, unless another caller has taken it over."""
     is_unchanged = pb.Compare(key=queue_entry.key, target=pb.Compare.MOD, mod_revision=queue_entry.written)

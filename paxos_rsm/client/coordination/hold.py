@@ -23,6 +23,7 @@ from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.locking.kept_alive import LossEvent, guarded
+from paxos_rsm.locking.lock_queue import gone
 from paxos_rsm.util.os.forks import reset_if_forked, set_inherited
 from paxos_rsm.util.tasks import start_task
 
@@ -280,24 +281,39 @@ class HoldAttempt:
         return released
 
     def end_block(self, error: object, raise_if_lost: bool) -> Awaitable[None]:
-        """Releases the hold at the end of a block. A failed release is only logged, because the work is done."""
+        """Releases the hold at the end of a block. A failed release is only logged, because the work is done.
+
+        The release also checks the key, to find a loss that the hold has not noticed yet.
+        """
+        reset_if_forked()
         self.report_overdue()
         loss = self.loss_in_block(error, raise_if_lost)
+        key = self._key if self._machine.state is State.HELD else None
+        if key is not None:
+            key.check_presence(self.claim.client.timeout(None))
 
         def error_for(failure: ClientError | None) -> ClientError | None:
             if failure is not None:
                 log.warning("%s", failure)
-            return loss
+            if key is None or not key.was_gone:
+                return loss
+            self.loss = LeaseLost(f"{self.claim} is lost: {gone(key.key)}")
+            self.ask_to_stop()
+            return self._block_error(error, raise_if_lost)
 
         return self.release(None, error_for)
 
     def loss_in_block(self, error: object, raise_if_lost: bool) -> LeaseLost | None:
-        """Logs a warning if the hold was lost before its block ended, and returns the error to raise, if any.
+        """Reports a loss that is known at the end of the hold's block. Returns the error to raise, if any."""
+        if self.loss is None or self.is_released:
+            return None
+        return self._block_error(error, raise_if_lost)
+
+    def _block_error(self, error: object, raise_if_lost: bool) -> LeaseLost | None:
+        """Logs a warning that the hold was lost before its block ended, and returns the error to raise, if any.
 
         The result is LeaseLost only with ``raise_if_lost``, and only if the block is not already raising ``error``.
         """
-        if self.loss is None or self.is_released:
-            return None
         log.warning("%s was lost before its block ended: %s", self.claim, self.loss)
         if error is not None or not raise_if_lost:
             return None

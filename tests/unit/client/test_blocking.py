@@ -47,11 +47,13 @@ def campaigning(kv):
     ],
     ids=["lock", "semaphore", "reader", "writer", "election"],
 )
-async def test_a_block_that_lost_its_hold_raises_by_default(server, make):
+@pytest.mark.parametrize("is_noticed", [False, True])
+async def test_a_block_that_lost_its_hold_raises_by_default(server, make, is_noticed):
     def work(kv):
         with make(kv) as held:
             kv.delete(held.key)
-            assert held.lost.wait(20)
+            if is_noticed:
+                assert held.lost.wait(20)
 
     with pytest.raises(LeaseLost, match="raise_if_lost=False"):
         await run(server, work)

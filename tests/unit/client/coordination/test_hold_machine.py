@@ -291,6 +291,8 @@ class OfflineHold(HoldAttempt):
     def release(self, *_):
         self.abandon()
 
+    end_block = release
+
     def abandon(self):
         self._detach()
         self._machine.state = State.ENDED

@@ -9,10 +9,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
+from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
 from paxos_rsm.core.codec.frames import expire_frame
 from paxos_rsm.locking import lease_ids
-from tests.stage import settle, simulated
+from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.contenders import until_queued
 from tests.unit.locking.contenders import begin, expire
 
@@ -280,11 +280,11 @@ async def test_a_loss_inside_the_block_is_logged_and_raised_unless_declined(kv, 
 
 
 HOLDS = {
-    "lock": lambda kv: kv.lock("l"),
-    "semaphore": lambda kv: kv.semaphore("l", 2),
-    "reader": lambda kv: kv.read_write_lock("l").read(),
-    "writer": lambda kv: kv.read_write_lock("l").write(),
-    "election": lambda kv: kv.election("l"),
+    "lock": lambda kv, **options: kv.lock("l", **options),
+    "semaphore": lambda kv, **options: kv.semaphore("l", 2, **options),
+    "reader": lambda kv, **options: kv.read_write_lock("l", **options).read(),
+    "writer": lambda kv, **options: kv.read_write_lock("l", **options).write(),
+    "election": lambda kv, **options: kv.election("l", **options),
 }
 
 
@@ -304,16 +304,90 @@ async def test_a_block_that_lost_its_hold_raises_its_own_error_or_lease_lost(kv,
         await work()
 
 
-async def test_a_decorated_call_that_lost_its_lock_raises(kv):
+@pytest.mark.parametrize("is_noticed", [False, True])
+async def test_a_decorated_call_that_lost_its_lock_raises(kv, is_noticed):
     lock = kv.lock("l")
 
     @lock
     async def work():
         await kv.delete(lock.key)
-        await lock.lost.wait()
+        if is_noticed:
+            await lock.lost.wait()
 
     with pytest.raises(LeaseLost, match="raise_if_lost=False"):
         await work()
+
+
+LOSSES = {
+    "deleted": lambda kv, held: kv.delete(held.key),
+    "revoked": lambda kv, held: kv.revoke(held.lease.id),
+    "detached": lambda kv, held: kv.put(held.key),
+}
+
+
+@pytest.mark.parametrize("kind", HOLDS)
+@pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.parametrize("shares_lease", [False, True])
+@pytest.mark.parametrize("own_error", [None, KeyError])
+async def test_the_end_of_a_block_finds_a_loss_that_no_watch_has_reported(
+    kv, stage, kind, loss, shares_lease, own_error
+):
+    async def work(lease):
+        async with HOLDS[kind](kv, lease=lease) as held:
+            if kind == "election":
+                await held.campaign("ann")
+            await LOSSES[loss](other, held)
+            assert not held.lost.is_set()
+            if own_error:
+                raise own_error
+
+    async with stage.client() as other, kv.lease(60) if shares_lease else nullcontext() as lease:
+        with pytest.raises(own_error or LeaseLost):
+            await work(lease)
+
+
+async def test_a_late_loss_is_not_raised_by_a_release_or_if_declined(kv, caplog):
+    lock = kv.lock("l")
+    await lock.acquire()
+    await kv.delete(lock.key)
+    await lock.release()
+
+    async with kv.lock("l", raise_if_lost=False) as mine:
+        await kv.delete(mine.key)
+    assert mine.lost.is_set()
+    assert "'l' was lost before its block ended" in caplog.text
+
+
+@pytest.mark.parametrize("shares_lease", [False, True])
+@pytest.mark.parametrize("trouble", ["resent", "timed out", "expired"])
+async def test_a_slow_release_is_no_loss(server, machine, caplog, shares_lease, trouble):
+    async def deliver_after_expiry(token):
+        await until(lambda: machine.revision > token)
+        server.release()
+
+    async with AsyncClient(server.endpoint, timeout_s=1 if trouble == "timed out" else 30) as kv:
+        lease = await kv.lease(3).grant() if shares_lease else None
+        async with asyncio.TaskGroup() as tasks, kv.lock("l", ttl_s=3, lease=lease) as mine:
+            if trouble == "resent":
+                server.instead_of_a_result()
+            else:
+                server.hold()
+            if trouble == "expired":
+                tasks.create_task(deliver_after_expiry(mine.fencing_token))
+        if trouble == "timed out":
+            server.release()
+        await kv.put("after the release")
+        assert not await kv.range(prefix="l/")
+        assert not mine.lost.is_set()
+    assert "before its block ended" not in caplog.text
+
+
+async def test_the_check_at_the_end_of_a_block_shares_the_frame_of_the_release(server):
+    async with AsyncClient(server.endpoint) as kv:
+        async with kv.lock("l"):
+            sent = len(server.frames)
+        assert len(server.frames) == sent + 1
+        assert not server.reads
 
 
 async def test_a_waiter_whose_lease_expires_queues_again_with_a_new_lease(kv, stage):
@@ -384,7 +458,7 @@ async def test_a_waiter_fails_if_the_callers_lease_expires(kv, stage):
 
 
 async def test_a_waiter_with_the_callers_lease_fails_if_its_key_is_deleted(kv):
-    async with kv.lock("l", ttl_s=60) as holder, kv.lease(60) as lease:
+    async with kv.lock("l", ttl_s=60, raise_if_lost=False) as holder, kv.lease(60) as lease:
         waiting = asyncio.create_task(kv.lock("l", lease=lease).acquire())
         await until_queued(kv, "l", 2)
 
