@@ -79,6 +79,7 @@ class _PooledConnection:
         )
         self.users: set[object] = set()
         self.has_answered = False
+        self.is_checked = False
         self.channel: RpcChannel
         endpoint.is_starting()
         options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
@@ -114,6 +115,14 @@ class ChannelHandle:
         """Records that the server has answered, so that other callers prefer this connection."""
         self._pool.prefer(self._connection)
 
+    @property
+    def is_checked(self) -> bool:
+        """Whether a ping on this connection has shown that the server is of the client's cluster."""
+        return self._connection.is_checked
+
+    def checked(self) -> None:
+        self._connection.is_checked = True
+
     def failed(self) -> None:
         """Retires the connection. On grpcio, those of the other streams to this server count as the same one."""
         if self.endpoint.factory is None:
@@ -148,12 +157,15 @@ class ChannelHandle:
         if not self._connection.users:
             await self._connection.channel.close()
 
-    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> OutgoingCall:
+    async def stream(
+        self, method: str, *, metadata: Metadata = (), logs_in: bool = True, **options: Any
+    ) -> OutgoingCall:
         self.was_token_refused, call = False, None
         try:
             with suppress(TimeoutError):  # from `abandon`
                 async with asyncio.timeout(None) as self._opening:
-                    if token := await self._token(method, options.get("timeout_s")):
+                    token = await self._token(method, options.get("timeout_s")) if logs_in else ""
+                    if token:
                         metadata = (*metadata, ("token", token))
                     self._sent_token = token
                     call = self._call = await self._connection.channel.stream(

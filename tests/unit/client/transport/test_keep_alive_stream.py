@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from paxos_rsm import AsyncClient, InvalidArgument, Unavailable
+from paxos_rsm._proto.kv_pb2 import LeaseKeepAliveResponse
 from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.transport.own_cluster import OwnCluster
 from paxos_rsm.wire.channel import ChannelCall
@@ -56,7 +57,7 @@ async def test_a_cancelled_keep_alive_is_not_sent(stream, servers):
 
 async def test_a_refusal_concerns_one_lease(stream, servers):
     def refuse(response):
-        if response.ID == 7:
+        if type(response) is LeaseKeepAliveResponse and response.ID == 7:
             raise RpcError(StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 
     for server in servers:
@@ -98,7 +99,7 @@ async def test_a_late_response_counts_and_copies_are_bounded(stream, servers):
     busy.held[0]()  # only the original is answered
     assert await renewal == 60
     await settle()
-    assert open_streams(busy, other) == busy.calls[:1]
+    assert open_streams(busy, other) == busy.calls_of("LeaseKeepAlive")[:1]
 
 
 async def test_the_stream_moves_to_the_server_that_answers_first(stream, servers):
@@ -120,7 +121,8 @@ async def test_a_dead_connection_to_the_only_server_is_replaced(kv, server):
 
 async def test_a_copy_ignores_a_server_of_another_cluster(stream, servers):
     def as_stray(response):
-        response.header.cluster_id, response.TTL = 1, 0
+        if type(response) is LeaseKeepAliveResponse:
+            response.header.cluster_id, response.TTL = 1, 0
 
     busy, other = await connected(stream, servers)
     other.edit = as_stray

@@ -173,8 +173,8 @@ async def test_a_quiet_range_advances_whatever_else_is_on_the_stream(server, cli
         assert not busy._subscription.ended
 
 
-async def test_events_that_overtake_the_check_after_a_reconnection_end_no_watch(stage, client_of):
-    """After a reconnection the client reads the store's revision. A put and a new watch overtake that read."""
+async def test_events_that_overtake_the_check_after_a_reconnection_end_no_watch(server, client_of):
+    """The next server lags, so the client reads the store's revision. A put and a new watch overtake that read."""
 
     async def overtaken(key):
         found = await read(key)
@@ -183,12 +183,18 @@ async def test_events_that_overtake_the_check_after_a_reconnection_end_no_watch(
         await settle()
         return found
 
-    kv, later = client_of(stage), []
+    def lag(response):
+        if type(response) is watch_pb2.WatchResponse and response.created:
+            response.header.revision = 1
+            server.edit = lambda response: None
+
+    kv, later = client_of(server), []
     await kv.put("other")
     async with kv.watch("k") as watch:
         stream = kv._core.watches
         read, stream._read_key = stream._read_key, overtaken
-        stage.reset_connections()
+        server.edit = lag
+        server.end_streams("Watch")
         await until(lambda: later and stream._revision_check is None)
         await kv.put("k", "after")
         assert [value for _, _, value, _ in await take(watch, 2)] == [b"during", b"after"]
