@@ -77,7 +77,7 @@ def objects():
 
 def locks():
     with Client(timeout_s=30) as kv, Client(timeout_s=30) as other:
-        with kv.lock("printer") as lock:
+        with kv.lock("printer", raise_if_lost=False) as lock:
             with raises(Busy, str(os.getpid())):
                 other.lock("printer").acquire(timeout_s=0)
             other.delete(lock.key)
