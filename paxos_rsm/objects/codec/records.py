@@ -110,11 +110,14 @@ class RecordNode(TypeNode):
 
     def _at_default(self, value: Any) -> list[str]:
         """Returns the fields of a record that have their defaults."""
-        return [
-            name
-            for name, default in self._constant_defaults
-            if (field := getattr(value, name, UNSET)) is default or field == default
-        ]
+        names = []
+        for name, default in self._constant_defaults:
+            field = getattr(value, name, UNSET)
+            if not isinstance(field, type(default)):
+                continue  # a user's __eq__ may fail for another class
+            if field is default or field == default:
+                names.append(name)
+        return names
 
     @cached_property
     def _expected(self) -> frozenset[str]:

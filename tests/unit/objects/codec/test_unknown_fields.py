@@ -1,6 +1,6 @@
 """A server refuses an argument with a field that it would drop, unless that field has its default or is retired."""
 
-from dataclasses import field, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from typing import NamedTuple, NotRequired, TypedDict
 
 import attrs
@@ -99,6 +99,23 @@ def test_a_retired_field_is_dropped():
 def test_a_field_at_its_default_keeps_the_value_of_the_caller():
     other_default = make_dataclass("Parcel", [("street", str), ("flat", str, "ground")])
     assert "flat=''" in send(with_effects(depot(other_default)), New, New("a"))
+
+
+@dataclass(frozen=True)
+class Weight:
+    grams: int
+
+    def __eq__(self, other):
+        return self.grams == other.grams
+
+    def __hash__(self):
+        return self.grams
+
+
+@pytest.mark.parametrize(("default", "weight"), [(None, Weight(5)), (Weight(0), None)])
+def test_a_field_is_not_compared_with_a_default_of_another_class(default, weight):
+    weighed = make_dataclass("Parcel", [("weight", Weight | None, default)])
+    assert repr(weight) in send(with_effects(depot(weighed)), weighed, weighed(weight))
 
 
 def test_a_caller_of_the_previous_release_still_sends_new_fields():
