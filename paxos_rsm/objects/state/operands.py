@@ -3,10 +3,13 @@
 The collections of the state are not built-in ones, so Python evaluates that statement as ``own = own + self.items``.
 Any other reference to ``own`` misses the change. The state cannot tell the two forms apart, but they differ only if
 the original ``own`` is used again. So a call fails if it stores or sends that *operand*.
+
+A call that also stores or sends the result means two collections, as in ``self.items = new + self.items; return new``.
+It passes, unless the operand is the field of a record. ``lines = order.lines`` is the usual way to get a second name.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
 
@@ -17,7 +20,7 @@ from paxos_rsm.objects.state.safe_messages import safe_to_log
 from paxos_rsm.util.structs import mutable
 
 ELEMENTS_MAX = 1_000_000
-"""Elements in the operands that one call keeps alive. Without a limit, ``sum(lists, [])`` needs quadratic memory."""
+"""Elements in the operands and results that one call keeps alive. Without a limit, ``sum(lists, [])`` needs quadratic memory."""
 METHODS = {
     "+": "own.extend(stored), or [*own, *stored]",
     "|": "own.update(stored), or own.union(stored)",
@@ -34,18 +37,33 @@ class LeftOperand:
 
     collection: Any
     operator: str
-    is_output: bool = False
-    """Whether the call has stored or sent the collection."""
+    result: Any
     is_harmless: bool = False
     """Whether the call has read the result of a comparison of sets, such as ``added = wanted - self.tags``."""
 
 
 class _CallOperands:
-    __slots__ = ("by_id", "elements")
+    """The operands of one call. It keeps them and their results alive, so their IDs stay unique."""
+
+    __slots__ = ("elements", "field_ids", "operands", "output_ids", "watched_ids")
 
     def __init__(self) -> None:
-        self.by_id: dict[int, list[LeftOperand]] = {}
+        self.operands: list[LeftOperand] = []
         self.elements = 0
+        self.watched_ids: set[int] = set()
+        """The operands and their results."""
+        self.output_ids: set[int] = set()
+        """Those that the call has stored or sent."""
+        self.field_ids: set[int] = set()
+        """Those that it has stored or sent as the field of a record."""
+
+    def is_stale(self, operand: LeftOperand) -> bool:
+        """Whether the call has stored or sent an operand that it may have expected to change."""
+        if operand.is_harmless or id(operand.collection) not in self.output_ids:
+            return False
+        if id(operand.collection) in self.field_ids:
+            return True
+        return id(operand.result) not in self.output_ids
 
 
 _OF_CALL: ContextVar[_CallOperands | None] = ContextVar("operands", default=None)
@@ -53,14 +71,15 @@ _OF_CALL: ContextVar[_CallOperands | None] = ContextVar("operands", default=None
 
 def note_operand(collection: Any, operator: str, result: Any) -> LeftOperand | None:
     """Records that ``collection OPERATOR stored`` gave ``result``. Returns None if an in-place form is ruled out."""
-    operands, cls = _OF_CALL.get(), type(collection)
-    if operands is None or not issubclass(cls, list | deque | set) or cls in IN_PLACE.values():
+    call, cls = _OF_CALL.get(), type(collection)
+    if call is None or not issubclass(cls, list | deque | set) or cls in IN_PLACE.values():
         return None
-    if operands.elements + len(collection) > ELEMENTS_MAX or _is_unchanged(collection, operator, result):
+    if call.elements + len(result) > ELEMENTS_MAX or _is_unchanged(collection, operator, result):
         return None
-    operand = LeftOperand(collection, operator)
-    operands.elements += len(collection)
-    operands.by_id.setdefault(id(collection), []).append(operand)
+    operand = LeftOperand(collection, operator, result)
+    call.elements += len(collection) + len(result)
+    call.operands.append(operand)
+    call.watched_ids |= {id(collection), id(result)}
     return operand
 
 
@@ -72,29 +91,33 @@ def _is_unchanged(collection: Any, operator: str, result: Any) -> bool:
 
 def note_output(value: Any) -> None:
     """Records that the running call stores or sends a value, with all its parts."""
-    operands = _OF_CALL.get()
-    if operands is None or not operands.by_id:
+    call = _OF_CALL.get()
+    if call is None or not call.operands:
         return
-    for part in _parts_of(value):
-        for operand in operands.by_id.get(id(part), ()):
-            operand.is_output = True
+    for part, is_field in _parts_of(value):
+        if id(part) in call.watched_ids:
+            call.output_ids.add(id(part))
+            if is_field:
+                call.field_ids.add(id(part))
 
 
-def _parts_of(root: Any) -> Iterator[Any]:
-    """Yields a value and everything in its built-in collections and records, apart from scalars."""
-    queue, seen = [root], set()
-    for value in queue:
+def _parts_of(root: Any) -> Iterator[tuple[Any, bool]]:
+    """Yields a value and all in its built-in collections and records, but no scalars. True marks a record's field."""
+    queue, seen = [(root, False)], set()
+    for value, is_field in queue:
         cls: Any = type(value)
-        if cls in SCALARS or id(value) in seen:
+        if cls in SCALARS:
+            continue
+        yield value, is_field
+        if id(value) in seen:
             continue
         seen.add(id(value))
-        yield value
         if issubclass(cls, dict):
-            queue += value.values()
+            queue += [(each, False) for each in value.values()]
         elif issubclass(cls, list | deque | tuple):
-            queue += value
+            queue += [(each, False) for each in value]
         else:
-            queue += [getattr(value, name, None) for name in attributes_in(cls)]
+            queue += [(getattr(value, name, None), True) for name in attributes_in(cls)]
 
 
 def with_operand_check(run: Callable[..., bytes], *, is_command: bool) -> Callable[..., bytes]:
@@ -104,13 +127,14 @@ def with_operand_check(run: Callable[..., bytes], *, is_command: bool) -> Callab
         journal = vars(replicated)["_journal"]
         if is_command and not journal.is_new_command:
             return run(replicated, data)
-        token = _OF_CALL.set(operands := _CallOperands())
+        call = _CallOperands()
+        token = _OF_CALL.set(call)
         try:
             answer = run(replicated, data, *rest, **options)
-            if operands.by_id:
+            if call.operands:
                 if is_command:
                     note_output([*journal.loans.values(), *(each.source for each in journal.copies)])
-                _check(operands.by_id.values())
+                _check(call)
             return answer
         finally:
             _OF_CALL.reset(token)
@@ -118,11 +142,9 @@ def with_operand_check(run: Callable[..., bytes], *, is_command: bool) -> Callab
     return run_checked
 
 
-def _check(operands: Iterable[list[LeftOperand]]) -> None:
-    for uses in operands:
-        for operand in uses:
-            if operand.is_output and not operand.is_harmless:
-                sign, kind = operand.operator, type(operand.collection).__name__
-                problem = f"`own {sign}= stored` and `own {sign} stored` do not change `own`"
-                context = f"but this call stores or sends that {kind}"
-                raise safe_to_log(TypeError(f"{problem}, {context}. Write {METHODS[sign]} for a new one"))
+def _check(call: _CallOperands) -> None:
+    for operand in filter(call.is_stale, call.operands):
+        sign, kind = operand.operator, type(operand.collection).__name__
+        problem = f"`own {sign}= stored` and `own {sign} stored` do not change `own`"
+        context = f"but this call stores or sends that {kind}"
+        raise safe_to_log(TypeError(f"{problem}, {context}. Write {METHODS[sign]} for a new one"))

@@ -67,6 +67,7 @@ def test_a_command_that_uses_the_stale_list_fails(use):
     ("body", "remedy"),
     [
         ("self.orders.append(order); own = order.lines; own += self.cart", "extend"),
+        ("own = order.lines; own += self.cart; self.orders.append(order); result = own", "extend"),
         ("own = self.empty = []; own += self.cart", "extend"),
         ("self.last.append(1); own = alias = deque(); alias += self.last; self.last = own", "extend"),
         ("own = order.tags; own |= self.tags; len(own); self.orders.append(order)", "own.update"),
@@ -93,6 +94,10 @@ def test_a_query_that_returns_the_stale_list_fails():
     [
         ("self.cart = [0] + self.cart; result = self.cart", [0, 1]),
         ("own = [0]; self.empty = own + self.cart; result = own + self.empty", [0, 0, 1]),
+        ("result = [0]; self.cart = result + self.cart", [0]),
+        ("new = [0]; self.cart = new + self.cart; self.sold.send(new); result = self.cart", [0, 1]),
+        ("own = [0]; self.empty = own; result = own + self.cart", [0, 1]),
+        ("own = {3}; self.tags = own | self.tags; self.empty += own; result = sorted(self.tags)", [1, 2, 3]),
         ("own = [0]; own += self.cart; self.empty = own; result = own", [0, 1]),
         ("order.lines += self.cart; self.orders.append(order); result = order.lines", [1]),
         ("order.lines.extend(self.cart); self.orders.append(order); result = order.lines", [1]),
@@ -112,7 +117,5 @@ def test_other_commands_work_as_in_plain_python(body, expected):
 
 def test_a_long_sum_keeps_only_its_first_operands(monkeypatch):
     monkeypatch.setattr(operands, "ELEMENTS_MAX", 10)
-    body = (
-        "sum([self.cart] * 100, []); result = [len(each) for each in operands._OF_CALL.get().by_id.values()]"
-    )
-    assert len(run(body)[0]) == 5
+    body = "sum([self.cart] * 100, []); result = [len(operands._OF_CALL.get().operands)]"
+    assert run(body)[0] == [3]
