@@ -107,5 +107,5 @@ async def test_a_server_warns_of_streams_and_extensions_that_it_drops(caplog):
     for machine in (cls(), Feed()):
         async with staged(machine):
             pass
-    extensions, stream = (each.args[0] for each in caplog.records if each.name.endswith("servicer.port"))
+    extensions, stream = (each.args[0] for each in caplog.records if each.name.endswith("grpc_port"))
     assert (extensions, stream) == ("colour", "unit_feed.Feed/Drain")
