@@ -79,12 +79,12 @@ class OutOfRange(InvalidArgument):
 
 
 class Compacted(OutOfRange):
-    """The revision has been compacted, so it cannot be read, and a watch cannot continue without a gap."""
+    """The revision was compacted, or lost in a restore. It cannot be read, and a watch cannot continue from it."""
 
     def __init__(self, message: str, compact_revision: int = 0) -> None:
         super().__init__(message)
         self.compact_revision = compact_revision
-        """Oldest revision that can be read; 0 if the server did not say."""
+        """The next revision that can be read; 0 if the server did not say."""
 
 
 class EventsLost(ClientError):

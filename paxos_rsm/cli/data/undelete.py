@@ -37,10 +37,11 @@ HEADINGS = {
     KeyOutcome.LEASE_ENDED: "left out, the lease has ended",
     KeyOutcome.TOO_LARGE: "too large",
 }
-ONLY_IN_A_BACKUP = (
-    "Keys that were deleted before are only in a backup. Start a separate server on it (`paxos-rsm snapshot "
-    "restore`) and copy them from there; restoring the cluster itself would lose all later writes"
+COPY_FROM_A_BACKUP = (
+    "Start a separate server on it (`paxos-rsm snapshot restore`) and copy them from there; restoring the cluster "
+    "itself would lose all later writes"
 )
+ONLY_IN_A_BACKUP = f"Keys that were deleted before are only in a backup. {COPY_FROM_A_BACKUP}"
 
 
 @record
@@ -117,9 +118,9 @@ async def _undelete(client: "AsyncClient", settings: GlobalOptions, request: _Re
                 revision, until, overwritten=request.overwritten, with_leases=request.leased
             )
         except Compacted:
-            was_compacted_before = undeletion.oldest > (revision or newest)
-            when = f"before revision {undeletion.oldest} is" if was_compacted_before else "has just been"
-            raise Failure(f"the history {when} compacted. {ONLY_IN_A_BACKUP}") from None
+            if request.revision is None:
+                raise Failure(f"the history has just been compacted. {ONLY_IN_A_BACKUP}") from None
+            raise _unavailable(request.revision, undeletion.oldest) from None
         if not keys:
             raise Failure(f"no key started with '{text_of(request.prefix)}' at revision {revision}")
         problem = await _quota_problem(client, keys, revision)
@@ -131,6 +132,14 @@ async def _undelete(client: "AsyncClient", settings: GlobalOptions, request: _Re
     if settings.write_out != "json" and any(old.outcome is KeyOutcome.RESTORE for old in keys):
         revision_flags = "" if request.revision else f"--rev {revision} --until {until} "
         click.echo(f"Nothing was changed. To do this, add: {revision_flags}--yes")
+
+
+def _unavailable(revision: int, next_available: int) -> Failure:
+    """Returns the error for a ``--rev`` that cannot be read. Servers report a gap as they report a compaction."""
+    problem = f"revision {revision} was compacted, or lost in a restore"
+    if next_available > revision:
+        problem += f". The next available revision is {next_available}"
+    return Failure(f"{problem}. Give another --rev, or find a backup that has the keys. {COPY_FROM_A_BACKUP}")
 
 
 def _only_deletion(

@@ -282,8 +282,10 @@ def test_compaction(filled):
         (3, False),
         (4, True),
     ]
-    message = "Error: etcdserver: mvcc: required revision has been compacted\n"
-    assert refused("compaction", "3", code=1) == message
+    assert refused("compaction", "3", code=1) == (
+        "Error: etcdserver: mvcc: required revision has been compacted; "
+        "revisions that were lost in a restore count as compacted\n"
+    )
 
 
 # ---- what goes wrong -------------------------------------------------------------------------------------

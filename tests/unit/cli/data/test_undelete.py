@@ -154,14 +154,29 @@ def test_names_the_backup_if_the_history_is_compacted(store):
     store.put(a="1", b="1")
     asyncio.run(store.client.delete("app/a"))
     asyncio.run(store.client.compact(3))
-    for args in ((), ("--rev", "2")):
-        reported = store.undelete("app/", *args, code=1)
-        assert (
-            "before revision 3 is compacted. Keys that were deleted before are only in a backup" in reported
-        )
+    reported = store.undelete("app/", code=1)
+    assert "before revision 3 is compacted. Keys that were deleted before are only in a backup" in reported
+    reported = store.undelete("app/", "--rev", "2", code=1)
+    assert "next available revision is 3" in reported
+    assert "backup" in reported
     asyncio.run(store.client.delete("app/b"))
     assert "only in a backup" in store.undelete("app/", "--yes")
     assert store.values() == {"b": "1"}
+
+
+@pytest.mark.parametrize("lost", ["4", "5"], ids=["first of the gap", "inside the gap"])
+def test_a_revision_that_a_restore_has_lost_does_not_hide_the_earlier_history(store, lost):
+    store.put(a="1")
+    asyncio.run(store.client.delete("app/a"))
+    store.server.machine.jump(1_800_000_000_000)
+    store.put(b="1")
+    for command in (("undelete", "app/"), ("get", "app/a")):
+        reported = output_of(*command, "--rev", lost, code=1)
+        assert "lost in a restore" in reported
+        assert "history" not in reported
+    assert "lost in a restore" in output_of("watch", "app/", "--prefix", "--rev", "5", code=1)
+    assert output_of("history", "app/a") == "3 delete\n2 put 1\n"
+    assert "brought back: 1" in store.undelete("app/", "--rev", "2", "--yes")
 
 
 @pytest.mark.parametrize("store", [{"request_bytes_max": 2048}], indirect=True)

@@ -62,7 +62,7 @@ def test_a_command_runs_for_each_event_with_the_event_in_its_environment(server,
 def test_watching_from_a_compacted_revision_is_an_error(server):
     run("compaction", "4")
     message = refused("watch", "a", "--rev", "2", code=1)
-    assert message.endswith("Oldest available revision: 4\n")
+    assert message.endswith("Next available revision: 4\n")
     assert refused("watch", "-i", stdin=b"watch a --rev 2\nprogress\n", code=1) == message
 
 
