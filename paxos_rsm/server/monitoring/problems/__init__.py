@@ -22,7 +22,7 @@ from paxos_rsm.server.monitoring.problems.clocks import CLOCKS_S
 from paxos_rsm.server.monitoring.problems.diagnosis import problems_of, with_own_hints
 from paxos_rsm.server.monitoring.problems.one_server import DISK_FREE_BYTES
 from paxos_rsm.server.monitoring.problems.remedies import RENEW
-from paxos_rsm.server.monitoring.problems.reports import OUT_OF_DATE
+from paxos_rsm.server.monitoring.problems.reports import OUT_OF_DATE, too_old_servers
 
 __all__ = [
     "CLOCKS_S",
@@ -32,5 +32,6 @@ __all__ = [
     "REMEDIES",
     "RENEW",
     "problems_of",
+    "too_old_servers",
     "with_own_hints",
 ]

@@ -56,6 +56,17 @@ def explain_absence(
     return _down(silent, remedy)
 
 
+def old_release(too_old: Sequence[pb.ServerOverview]) -> pb.Problem:
+    """Describes the members that are refused because of their release."""
+    names = listed([server.status.name for server in too_old])
+    return pb.Problem(
+        critical=True,
+        text=f"the release of paxos-rsm on {names} is too old to work with that of the other members",
+        remedy="Stop all members, upgrade them, and start them again. Keep their data directories "
+        "(docs/operate/upgrades.md#from-an-older-release)",
+    )
+
+
 def _known_members(servers: Iterable[pb.ServerOverview]) -> dict[int, pb.MemberStatus]:
     """Returns the members by ID, according to the servers that have a state."""
     informed = [server for server in servers if not lacks_state(server)]

@@ -53,9 +53,22 @@ def latest_refusals(servers: Sequence[pb.ServerOverview]) -> dict[int, pb.Refuse
     latest = {refusal.member_id: refusal for refusal in oldest_first}
     for server in servers:
         refusal = latest.get(server.status.member_id)
-        if refusal is None or refusal.cause != pb.RefusedServer.CAUSE_IN_USE:
-            continue
-        # A restarted server is refused for a few seconds, while the streams of its earlier process are still open.
-        if server.error or server.status.boot_count == refusal.boot_count:
+        if refusal is not None and _is_outdated(refusal, server):
             del latest[refusal.member_id]
     return latest
+
+
+def _is_outdated(refusal: pb.RefusedServer, server: pb.ServerOverview) -> bool:
+    if refusal.cause == pb.RefusedServer.CAUSE_IN_USE:
+        # A restarted server is refused for a few seconds, while the streams of its earlier process are still open.
+        return bool(server.error) or server.status.boot_count == refusal.boot_count
+    if refusal.cause == pb.RefusedServer.CAUSE_TOO_OLD:
+        return server.status.boot_count > refusal.boot_count  # it may have been upgraded since
+    return False
+
+
+def too_old_servers(servers: Sequence[pb.ServerOverview]) -> list[pb.ServerOverview]:
+    """Returns the reports of the members that another server refuses because of their release."""
+    refusals = latest_refusals(servers).values()
+    ids = {refusal.member_id for refusal in refusals if refusal.cause == pb.RefusedServer.CAUSE_TOO_OLD}
+    return [server for server in servers if server.status.member_id in ids]
