@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.output import warn
+from paxos_rsm.cli.output import note, warn
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.settings.definitions import IDENTITY
 from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE, variables_in
@@ -70,7 +70,7 @@ def repair_config(flags: Mapping[str, Any], file: Path | None, *, needs_data: bo
     gave no directory and the default directory has no data.
     """
     warnings: list[str] = []
-    config = load_config(flags, os.environ, file, warn=warnings.append)
+    config = load_config(flags, os.environ, file, warn=warnings.append, note=note)
     service = Path(system.SERVICE_SETTINGS)
     names_a_member = config.initial_cluster or config.name != ServerConfig().name
     if file is None and not names_a_member and not os.environ.get(CONFIG_FILE_VARIABLE) and service.exists():

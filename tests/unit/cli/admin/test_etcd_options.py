@@ -1,5 +1,7 @@
 """``server`` reads a command line that was written for etcd."""
 
+import pytest
+
 from tests.unit.cli.helpers import run
 from tests.unit.settings.directories import put_data
 
@@ -38,7 +40,7 @@ def test_a_stray_variable_does_not_start_an_empty_server_beside_the_data(served,
     monkeypatch.chdir(tmp_path)
     put_data(tmp_path / "default.paxos")
     result = run("server", env={"ETCD_DATA_DIR": "etcd"})
-    assert "ETCD_DATA_DIR" in result.stderr
+    assert "ETCD_DATA_DIR" in result.stderr.partition("Error:")[2]
     assert result.exit_code != 0
     assert not served
 
@@ -51,3 +53,12 @@ def test_the_password_of_bitnamis_image_is_not_ignored_silently(served, monkeypa
 def test_help_and_version():
     assert "--wal-dir: no effect: the log is in --data-dir." in run("server", "-help").stdout
     assert run("server", "-version").stdout.startswith("etcd Version: 3.")
+
+
+@pytest.mark.parametrize("flags", [(), ("--force-new-cluster",)])
+def test_a_server_lists_etcds_variables_before_it_refuses_to_start(tmp_path, flags):
+    stale = {"ETCD_INITIAL_CLUSTER_TOKEN": "secret", "ETCD_CONFIG_FILE": str(tmp_path / "gone.yml")}
+    result = run("server", *flags, env=stale | {"ETCD_NAME": "", "ETCD_PORT": "2379"})
+    listing, error = result.stderr.splitlines()
+    assert listing.endswith(": ETCD_CONFIG_FILE, ETCD_INITIAL_CLUSTER_TOKEN")
+    assert "gone.yml" in error
