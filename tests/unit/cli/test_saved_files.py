@@ -103,3 +103,10 @@ def test_a_script_refuses_a_character_that_only_looks_like_a_quote_or_a_space(se
 @pytest.mark.parametrize(("save", "word"), UNREADABLE)
 def test_a_password_in_another_encoding_is_refused(server, save, word):
     assert word in refused("user", "add", "ann", stdin=save("sécret\n"), code=3)
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "word"), [("f.xlsx", b"PK\3\4\0\0", "binary"), ("f.yaml.txt", b"a: 1\n", "suffix")]
+)
+def test_an_import_of_an_unknown_format_names_the_cause(server, tmp_path, name, data, word):
+    assert word in refused("import", str(saved(tmp_path, name, data)), code=3)

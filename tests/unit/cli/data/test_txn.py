@@ -73,6 +73,9 @@ def test_invalid_lines():
     for line, words in {
         "mod(k) > 0": 'malformed comparison: mod(k) > 0: write it as mod("key") > "0"',
         'mod("k") > 0': "malformed comparison",
+        "version(“a”) = “0”": "curly quote",
+        'version("a") = “0”': "curly quote",
+        'version("“a”") = 0': "write it as",
         "nonsense": "malformed comparison: nonsense",
         'size("k") > "0"': "unknown target size",
         'mod("k") ~ "0"': "unknown operator ~",
