@@ -197,13 +197,11 @@ def test_after_the_loss_of_a_majority_the_advised_command_forces_a_new_cluster(n
     night.typed(survivor, user, f"paxos-rsm verify {DATA}", 0)
     assert night.files(survivor) == before
 
-    # With --yes, the survivor serves alone. Then the others join again.
-    forced = night.shell(survivor, user, f"{force} --yes")
-    forced.wait_until(lambda: "msg=serving" in forced.log(), "the forced server")
-    assert night.has("before")
-    assert forced.stop() == 0
+    # With --yes, the command exits, and the survivor can serve alone. Then the others join again.
+    assert "new cluster" in night.typed(survivor, user, f"{force} --yes", 0)
     assert night.strangers(survivor) == ""
     night.start(survivor)
+    assert night.has("before")
 
     for name in lost:  # as in "Adding a server"
         added = night.ask(f"member add {name} --peer-urls https://{night.computers.addresses[name]}:2380")
