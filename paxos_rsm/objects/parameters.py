@@ -6,7 +6,7 @@ from functools import lru_cache, partial
 from inspect import Parameter, Signature
 from typing import Any, NamedTuple, TypeAlias, get_args
 
-from paxos_rsm.objects.codec.in_place import IN_PLACE, for_command
+from paxos_rsm.objects.codec.in_place import IN_PLACE, as_in_place, with_in_place
 from paxos_rsm.objects.codec.node import FOR_ARGUMENT, TypeNode, WrongValue
 from paxos_rsm.objects.codec.records import TypedDictNode
 from paxos_rsm.objects.limits import is_field, limit_of
@@ -28,9 +28,7 @@ class _Receiver(NamedTuple):
 class MethodParameters:
     """The parameters of a method after ``self``."""
 
-    def __init__(
-        self, declared: Sequence[Parameter], read: Callable[[Any], TypeNode], title: str, is_command: bool
-    ) -> None:
+    def __init__(self, declared: Sequence[Parameter], read: Callable[[Any], TypeNode], title: str) -> None:
         """``read`` returns the type node for an annotation, and ``title`` names the method in warnings."""
         self._declared = declared
         self.nodes = {each.name: read(each.annotation) for each in declared}
@@ -45,10 +43,8 @@ class MethodParameters:
             self._add(each, self.nodes[each.name], title)
         receivers = [*self._positional, *self._keywords.values(), *self._variadic.values()]
         self.are_constrained = any(each.limit or each.node.is_constrained for each in receivers)
-        self._with_collections = {
-            each.node for each in receivers if is_command and _has_collections(each.node)
-        }
-        """The types of a command's arguments that may contain a list, deque or set."""
+        self._with_collections = {each.node for each in receivers if _has_collections(each.node)}
+        """The types of the arguments that may contain a list, deque or set."""
         is_simple = len(self._positional) == len(declared) and not self.are_constrained
         self.as_is = [each.node.dumps_as_is for each in self._positional] if is_simple else None
         """The classes of a complete list of arguments that needs no binding, conversion or check."""
@@ -117,7 +113,7 @@ class MethodParameters:
         for at, (name, node, limit) in enumerate(self._bind(count, *keywords)):
             try:
                 if to_run and node in self._with_collections:
-                    values[at] = for_command(node.load, values[at])
+                    values[at] = with_in_place(node.load, values[at])
                 elif type(values[at]) is not node.loads_as_is:
                     values[at] = node.load(values[at])
                 if to_run and node.is_constrained:
@@ -125,7 +121,7 @@ class MethodParameters:
             except WrongValue as error:
                 raise error.inside(name) from None
             if to_run and limit:
-                values[at] = limit(values[at])
+                values[at] = as_in_place(limit(values[at]))
         arguments, named = (
             values[:count],
             dict(zip(keywords, values[count:], strict=True)) if keywords else {},
@@ -139,9 +135,9 @@ class MethodParameters:
         for each in self._declared[min(len(arguments), len(self._positional)) :]:
             factory = self._factories.get(each.name)
             if each.kind is each.POSITIONAL_ONLY:
-                arguments.append(factory() if factory else each.default)
+                arguments.append(as_in_place(factory()) if factory else each.default)
             elif factory and each.name not in named:
-                named[each.name] = factory()
+                named[each.name] = as_in_place(factory())
 
     def by_name(self, arguments: Sequence[Any], named: dict[str, Any]) -> dict[str, Any]:
         """Maps parameter names to the arguments of a valid call. Omitted parameters are left out."""

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from paxos_rsm.objects.codec.in_place import IN_PLACE, for_command, new_collection
+from paxos_rsm.objects.codec.in_place import IN_PLACE, new_collection, with_in_place
 from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.json_places import Hidden, JsonPlace, WrongJson, json_in
 from paxos_rsm.objects.codec.node import PACK, UNPACK, TypeNode, Writing, WrongValue, are_all, tag_of
@@ -250,7 +250,7 @@ class DictNode(TypeNode):
                 is_class = type(first) in (list, set, dict, int, str) and not first
                 factory = type(first) if is_class else partial(deepcopy, first)
                 if type(first) in IN_PLACE.values():
-                    factory = partial(for_command, self.parts["value"].load, default)
+                    factory = partial(with_in_place, self.parts["value"].load, default)
                 return defaultdict(factory, self._load_entries(entries))
             case [str(kind), [], entries] if kind in DICT_CLASSES:
                 return _as_class(DICT_CLASSES[kind], self._load_entries(entries))

@@ -1,7 +1,8 @@
-"""The lists, deques and sets of the records and arguments that are decoded for a command.
+"""The lists, deques and sets of the records and arguments that are decoded for a call.
 
-A collection of the state is not a built-in one, so Python computes ``lines += self.items`` as a new list, and the
-record misses the change. These subclasses change in place. Their copies have the built-in classes.
+A collection of the state cannot tell ``lines + self.items`` from ``lines += self.items``, so it refuses a built-in left
+operand (``state/lookalikes.py``). These subclasses perform the in-place form themselves, so both forms work with them.
+Their copies have the built-in classes.
 """
 
 from collections import deque
@@ -10,7 +11,7 @@ from contextvars import ContextVar
 from copy import copy
 from typing import Any
 
-_IS_FOR_COMMAND = ContextVar("is for command", default=False)
+_IS_IN_PLACE = ContextVar("is in place", default=False)
 
 
 def _subclass(plain: Any, *operators: str) -> type:
@@ -38,20 +39,31 @@ IN_PLACE = {
 
 
 def new_collection(cls: Any, *arguments: Any) -> Any:
-    """Returns ``cls(*arguments)``. Within :func:`for_command`, a list, deque or set gets its IN_PLACE subclass."""
-    if cls not in IN_PLACE or not _IS_FOR_COMMAND.get():
+    """Returns ``cls(*arguments)``. Within :func:`with_in_place`, a list, deque or set gets its IN_PLACE subclass."""
+    if cls not in IN_PLACE or not _IS_IN_PLACE.get():
         return cls(*arguments)
+    return _new(cls, *arguments)
+
+
+def _new(cls: Any, *arguments: Any) -> Any:
     cls.__init__(collection := cls.__new__(IN_PLACE[cls]), *arguments)
     return collection
 
 
-def for_command(load: Callable[[Any], Any], content: Any) -> Any:
+def as_in_place(value: Any) -> Any:
+    """Copies a built-in list, deque or set to its IN_PLACE subclass. Returns any other value unchanged."""
+    if type(value) is deque:
+        return _new(deque, value, value.maxlen)
+    return _new(type(value), value) if type(value) in IN_PLACE else value
+
+
+def with_in_place(load: Callable[[Any], Any], content: Any) -> Any:
     """Returns ``load(content)``, decoding lists, deques and sets as their IN_PLACE subclasses.
 
     With those, ``record.lines += self.items`` changes the list in place, as it does in plain Python.
     """
-    token = _IS_FOR_COMMAND.set(True)
+    token = _IS_IN_PLACE.set(True)
     try:
         return load(content)
     finally:
-        _IS_FOR_COMMAND.reset(token)
+        _IS_IN_PLACE.reset(token)

@@ -53,6 +53,9 @@ def _lost_in_constructor(replicated: Any) -> Iterator[str]:
             yield shared
     except TypeError as error:
         yield f"{error}. That change of __init__ would be lost"
+    if vars(replicated)["_journal"].has_unclear_operator:
+        problem = f"{type(replicated).__name__}.__init__ has a stored collection on the right of an operator such as +="
+        yield f"{problem}, which would not change the left one in place. Write list(self.items) or set(self.tags)"
 
 
 def _users_of_dict(cls: type) -> Iterator[str]:

@@ -91,14 +91,13 @@ class Tracked(StateNode):
         self.variant: Any = None
         """See ``variants.py``."""
 
+    @property
+    def journal(self) -> Journal:
+        return self._journal
+
     def belongs_to(self, journal: Journal) -> bool:
         """Whether this collection was created for the object, or folder, that has this journal."""
         return self._journal is journal
-
-    @property
-    def is_in_new_command(self) -> bool:
-        """Whether a command of this collection's object is running, and is not from an old log."""
-        return self._journal.is_new_command
 
     def _record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Prepares a change: copies the content for running snapshots, and records the call that undoes the change."""

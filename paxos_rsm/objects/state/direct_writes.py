@@ -1,10 +1,10 @@
-"""Fails a call that has changed the state past the journal, as through ``__dict__``. That change would be lost."""
+"""Fails a command that has changed the state past the journal, as through ``__dict__``. That change would be lost."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxos_rsm.objects.state.containers import MISSING
-from paxos_rsm.objects.state.journal import ONLY_COMMANDS, Journal
+from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
 
@@ -32,25 +32,6 @@ def command_without_direct_writes(run: Callable[..., bytes]) -> Callable[..., by
         return answer
 
     return run_command
-
-
-def query_without_direct_writes(run: Callable[..., bytes]) -> Callable[..., bytes]:
-    """Wraps ``Method.run`` of a query. If it has replaced a part of the state, restores that and raises TypeError."""
-
-    def run_query(replicated: Any, data: bytes, waits: bool = False) -> bytes:
-        state = vars(replicated)
-        before = state.copy()
-        try:
-            answer = run(replicated, data, waits)
-        finally:
-            changed = _differing(before["_journal"].definition.shapes, before, state)
-            if changed:
-                state.update(before)
-        if changed:
-            raise safe_to_log(TypeError(ONLY_COMMANDS))
-        return answer
-
-    return run_query
 
 
 def _differing(names: Iterable[str], expected: dict[str, Any], state: dict[str, Any]) -> list[str]:

@@ -6,7 +6,6 @@ from typing import Any, Generic, TypeVar
 
 from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict, ValueShape
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.operands import note_output
 
 E = TypeVar("E")
 
@@ -65,7 +64,6 @@ class Events(Generic[E]):
     def send(self, event: E) -> None:
         """Sends an event when the command has ended. If the command raises an exception, nothing is sent."""
         events, position = self.elements, self.position + 1
-        note_output(event)
         events[position] = deepcopy(event) if events.value_shape.has_records else event
         while len(events) > self.keep:
             del events[position - len(events) + 1]

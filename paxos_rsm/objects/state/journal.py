@@ -102,7 +102,7 @@ class Journal:
     __slots__ = (  # every command reads them, and slots are faster
         *("changes", "unsettled", "notes", "nested", "loans", "saved", "stored_collections", "armed"),
         *("is_locked", "is_used_locally", "is_strict", "edition", "all_are_newest", "sizes", "deletes"),
-        *("definition", "copies", "lent_fields", "checks_constraints"),
+        *("definition", "copies", "lent_fields", "checks_constraints", "has_unclear_operator"),
         *("at", "time_ms", "has_read_time", "checksum", "_random", "_random_before", "_views", "view_count"),
     )
 
@@ -153,6 +153,8 @@ class Journal:
         """The collections that the running command has copied into the state (``moves.py``)."""
         self.checks_constraints = True
         """False while values are stored that were in a state before."""
+        self.has_unclear_operator = False
+        """Whether the constructor may have relied on ``own += self.items`` to change ``own`` in place."""
         self._random: tuple[tuple[int, ...], Random] | None = None
         self._random_before: tuple[Any, ...] | None = None
         """The state of ``_random`` before the running command, if an earlier one of its transaction has used it."""
@@ -172,6 +174,18 @@ class Journal:
         Only such a command is subject to newer checks. Constructors and commands from old logs must behave as before.
         """
         return self.notes is not None or (self.nested > 0 and not self.is_locked)
+
+    @property
+    def has_exact_operators(self) -> bool:
+        """Whether ``own += self.items`` must change ``own`` in place or fail, instead of creating a new collection.
+
+        It is false in commands from old logs, and while a constructor may be running, because old logs build on it.
+        """
+        if self.converts_keys:
+            return True
+        if self.is_locked or self.definition is None:
+            return False
+        return self.definition.cls.__init__ is object.__init__
 
     def store_like(self, other: "Journal") -> None:
         """Copies the edition of ``other``, so that values stored with this temporary journal follow the same rules."""

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from paxos_rsm.objects.codec.in_place import for_command
+from paxos_rsm.objects.codec.in_place import with_in_place
 from paxos_rsm.objects.codec.instances import attributes_in, field_setter
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.containers import ENCODE, StateNode
@@ -78,8 +78,8 @@ class Cell(StateNode):
         journal = self._journal
         if self in (loans := journal.loans):
             record = loans[self]
-        elif not self._codec.is_flat and journal.is_new_command:
-            record = loans[self] = for_command(self._codec.record_in, self.content)
+        elif not self._codec.is_flat and journal.has_exact_operators:
+            record = loans[self] = with_in_place(self._codec.record_in, self.content)
         else:
             record = loans[self] = self._codec.record_in(self.content)
             if journal.lent_fields is not None and self._codec.is_flat:

@@ -12,6 +12,7 @@ from copy import copy, deepcopy
 from types import FunctionType
 from typing import Any, ClassVar
 
+from paxos_rsm.objects.codec.in_place import IN_PLACE, as_in_place
 from paxos_rsm.objects.state.containers import (
     GONE,
     MISSING,
@@ -23,10 +24,10 @@ from paxos_rsm.objects.state.containers import (
     TrackedSequence,
     TrackedSet,
     Values,
+    ValueShape,
     in_order,
 )
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
-from paxos_rsm.objects.state.operands import LeftOperand, note_operand, note_output
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
 
@@ -72,6 +73,21 @@ def _refill(content: Any, items: Iterable[Any]) -> None:
     content.extend(items)
 
 
+def _refuses_left(other: Any, kinds: Any, journal: Journal) -> bool:
+    """Whether a reflected operator must not compute a result, because ``other`` may expect to change in place.
+
+    Python calls ``__radd__`` for both ``own + stored`` and ``own += stored``. After the second, a result would replace
+    ``own``, and other references to it would miss the change. ``kinds`` are the built-in classes that this affects.
+    """
+    if not issubclass(type(other), kinds) or type(other) in IN_PLACE.values():
+        return False
+    if journal.has_exact_operators:
+        return True
+    if not journal.is_locked:
+        journal.has_unclear_operator = True
+    return False
+
+
 class _LikeSequence(Lookalike, TrackedSequence):
     __slots__ = ()
 
@@ -95,18 +111,22 @@ class _LikeSequence(Lookalike, TrackedSequence):
     def index(self, *arguments: Any) -> Any:
         return self.content.index(*arguments)
 
+    def __add__(self, other: Any) -> Any:
+        return self._as_operand(super().__add__(other))
+
     def __radd__(self, other: Any) -> Any:
-        result = self._after(other)
-        note_operand(other, "+", result)
-        return result
+        """Declines a built-in list or deque. Python then extends it for ``+=``, and raises TypeError for ``list +``."""
+        if _refuses_left(other, list | deque, self._journal):
+            return NotImplemented
+        return self._as_operand(self._after(other))
 
     def _after(self, other: Any) -> Any:
         """Returns ``other + self``."""
         return super().__radd__(other)
 
-    def extend(self, values: Iterable[Any]) -> None:
-        note_output(values)
-        super().extend(values)
+    def _as_operand(self, total: Any) -> Any:
+        """Returns a sum to which another stored sequence can be added, as in ``self.a + self.b + self.c``."""
+        return as_in_place(total) if self._journal.has_exact_operators else total
 
     def __imul__(self, times: int) -> Any:
         """Repeats the elements in place. It uses ``clear`` and ``extend``, so that the journal sees the change."""
@@ -153,7 +173,6 @@ class LikeDeque(_LikeSequence, TrackedDeque):
         super().insert(index, value)
 
     def extendleft(self, values: Iterable[Any]) -> None:
-        note_output(values)
         super().extendleft(list(values) if values is self else values)
 
     def rotate(self, steps: int = 1) -> None:
@@ -166,9 +185,17 @@ class LikeDeque(_LikeSequence, TrackedDeque):
 
 
 class LikeSet(Lookalike, TrackedSet):
-    __slots__ = ()
+    __slots__ = ("origin",)
     PLAIN = set
     __repr__, __eq__, __reduce__ = TrackedSet.__repr__, TrackedSet.__eq__, TrackedSet.__reduce__
+
+    def __init__(self, journal: Journal, element: ValueShape) -> None:
+        super().__init__(journal, element)
+        self.origin = journal
+        """The journal of the object that has this set, or from whose state this set was computed."""
+
+    def _from_iterable(self, elements: Iterable[Any]) -> Any:  # type: ignore[override]
+        return _computed_set(elements, self.origin)
 
     def __contains__(self, element: object) -> bool:
         """Tests membership. Like the built-in set, it looks up a set as the equal frozenset."""
@@ -177,34 +204,12 @@ class LikeSet(Lookalike, TrackedSet):
     def discard(self, element: Any) -> None:
         super().discard(frozenset(element) if isinstance(element, set) else element)
 
-    def update(self, *others: Iterable[Any]) -> None:
-        if self.elements.is_in_new_command:  # unlike the result of an operator
-            note_output(others)
-        super().update(*others)
 
-
-class _ComparedSet(LikeSet):
-    """The result of ``own & stored``, ``own - stored`` or ``own ^ stored``.
-
-    Programs often compare their own set with a stored one, and then store their own. They read the result, whereas a
-    program that expects ``own -= stored`` to change ``own`` has no reason to (``operands.py``).
-    """
-
-    __slots__ = ("_elements", "_operand")
-    from_iterable = _from_iterable = LikeSet.from_iterable
-
-    def __new__(cls, *arguments: Any) -> Any:
-        if arguments and type(arguments[0]) is LeftOperand:
-            return object.__new__(cls)
-        return set(*arguments)
-
-    def __init__(self, operand: LeftOperand, result: TrackedSet) -> None:
-        self._operand, self._elements = operand, result.elements
-
-    @property
-    def elements(self) -> TrackedDict:  # type: ignore[override]
-        self._operand.is_harmless = True
-        return self._elements
+def _computed_set(elements: Iterable[Any], origin: Journal) -> Any:
+    """Returns the result of a set operation. Its operators follow the rules of the journal ``origin``."""
+    result: Any = LikeSet.from_iterable(elements)
+    result.origin = origin
+    return result
 
 
 class _LikeView:
@@ -215,10 +220,18 @@ class _LikeView:
         return f"{self.NAME}({list(self)})"
 
 
-class _LikeKeys(_LikeView, Keys):
+class _LikeSetView(_LikeView):
+    """A view with set operators. As with Python's views, ``own |= view`` creates a new set."""
+
+    __slots__ = ()
+
+    def _from_iterable(self: Any, elements: Iterable[Any]) -> Any:
+        return _computed_set(elements, self._mapping.journal)
+
+
+class _LikeKeys(_LikeSetView, Keys):
     __slots__ = ()
     NAME = "dict_keys"
-    _from_iterable = LikeSet.from_iterable
 
 
 class _LikeValues(_LikeView, Values):
@@ -226,10 +239,9 @@ class _LikeValues(_LikeView, Values):
     NAME = "dict_values"
 
 
-class _LikeItems(_LikeView, Items):
+class _LikeItems(_LikeSetView, Items):
     __slots__ = ()
     NAME = "dict_items"
-    _from_iterable: Any = LikeSet.from_iterable
 
     def __contains__(self, item: Any) -> bool:  # without adding the key to a defaultdict
         is_pair = isinstance(item, tuple) and len(item) == 2
@@ -401,19 +413,27 @@ _convert_operands(_LikeKeys, operator.attrgetter("_mapping.stored_key"), *_OF_SE
 _convert_operands(LikeCounter, operator.attrgetter("stored_key"), "__add__", "__iand__")
 
 
-def _noting_operand(reflected: Callable[[Any, Any], Any], sign: str) -> Callable[[Any, Any], Any]:
-    """Wraps a reflected operator of LikeSet, which Python also calls for ``own |= self.tags``."""
+def _refuse_plain_sets(name: str, sign: str, new: str, in_place: str) -> None:
+    """Makes the reflected operator ``name`` of LikeSet raise TypeError for a built-in set, and name its methods.
+
+    Declining would not help, because the in-place operators of a built-in set only accept other built-in sets.
+    """
+    reflected = getattr(LikeSet, name)
 
     def operate(self: LikeSet, other: Any) -> Any:
-        result = reflected(self, other)
-        operand = note_operand(other, sign, result)
-        return result if operand is None or sign == "|" else _ComparedSet(operand, result)
+        if _refuses_left(other, set, self.origin):
+            problem = f"`own {sign} stored` and `own {sign}= stored` do not work with a set of the state on the right"
+            remedy = f"write own.{new}(stored), own.{in_place}(stored), or set(stored)"
+            raise safe_to_log(TypeError(f"{problem}; {remedy}"))
+        return reflected(self, other)
 
-    return operate
+    setattr(LikeSet, name, operate)
 
 
-for _name, _sign in {"__ror__": "|", "__rand__": "&", "__rsub__": "-", "__rxor__": "^"}.items():
-    setattr(LikeSet, _name, _noting_operand(getattr(LikeSet, _name), _sign))
+_refuse_plain_sets("__ror__", "|", "union", "update")
+_refuse_plain_sets("__rand__", "&", "intersection", "intersection_update")
+_refuse_plain_sets("__rsub__", "-", "difference", "difference_update")
+_refuse_plain_sets("__rxor__", "^", "symmetric_difference", "symmetric_difference_update")
 
 
 def hint_about_lookalikes(error: BaseException) -> str:
@@ -423,5 +443,7 @@ def hint_about_lookalikes(error: BaseException) -> str:
         classes += cls.__subclasses__()
         if hasattr(cls, "PLAIN") and cls.__name__ in str(error):
             name = cls.PLAIN.__name__
+            if str(error).startswith("can only concatenate"):
+                return f"a {name} of the state cannot follow `own +`; write [*own, *stored], or own + list(stored)"
             return f"a {name} of the state is not a real {name}; call its own method, or pass a copy.deepcopy of it"
     return ""

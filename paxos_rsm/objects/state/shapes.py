@@ -45,7 +45,6 @@ from paxos_rsm.objects.state.loans import UNWRITTEN, Cell, lent
 from paxos_rsm.objects.state.lookalikes import LikeDefaultDict, LikeDeque, LikeDict, LikeList, LikeSet
 from paxos_rsm.objects.state.moves import note_copy
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
-from paxos_rsm.objects.state.operands import note_output
 from paxos_rsm.objects.state.safe_messages import safe_message, safe_to_log
 from paxos_rsm.objects.state.stack import retry_on_overflow, retrying_on_overflow
 from paxos_rsm.objects.state.variants import DICTS, Variant, Varied, is_constant
@@ -176,7 +175,6 @@ class _Value(Shape):
                 data, stored = PACK(value), value
             else:
                 node = self._node
-                note_output(value)
                 try:
                     data = PACK(node.dump(value, FOR_COMMAND if journal.is_new_command else FOR_STATE))
                 except WrongValue as error:

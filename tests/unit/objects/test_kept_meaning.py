@@ -65,9 +65,7 @@ class Books(Replicated):
 
     @query
     def preview(self, order: UUID) -> list[int]:
-        lines = self.orders[order].lines
-        lines += self.cart
-        return lines
+        return self.orders[order].lines + self.cart
 
 
 @pytest.mark.parametrize(
@@ -122,7 +120,7 @@ def test_the_list_of_a_record_in_an_argument_grows_in_place_and_returns_as_a_pla
     assert (type(lines), lines) == (list, [1])
 
 
-def test_a_query_converts_keys_and_still_adds_to_a_copy():
+def test_a_query_converts_keys_and_adds_to_the_list_of_a_record():
     assert call(with_effects(Books), "preview", ID) == [1]
 
 

@@ -17,10 +17,10 @@ def test_no_change_is_lost_in_silence():
         (kind, detail), body = verdict(seed), text_of(*body_of(seed))
         if kind == LISTED:
             assert detail in RULES.read_text(encoding="utf-8")
+        elif kind == REFUSED and "a set of the state on the right" in detail:
+            assert re.search(r" [-|&^]=? (x|y|self\.(?!\w+\.keys))", body), f"seed {seed}: {body}"
         elif kind == REFUSED and "order.totals" in body:
             assert "two keys" in detail, seed
-        elif kind == REFUSED and "do not change `own`" in detail:
-            assert re.search(r"[-+|&^]= ", body), seed
         elif kind == REFUSED:
             assert re.search(r"self\S+ = (x|y|self)", body), f"seed {seed} stores no alias: {body}"
             assert re.search("two places|changed after", detail), seed

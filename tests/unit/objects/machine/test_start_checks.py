@@ -82,6 +82,18 @@ def test_a_constructor_that_shares_a_collection():
     assert "two places" in objection
 
 
+def test_a_constructor_that_adds_a_stored_list_to_its_own():
+    class Adding(Replicated):
+        def __init__(self):
+            self.first: list[int] = [1]
+            own = alias = [0]
+            alias += self.first
+            self.second: list[int] = own
+
+    [objection] = load_store({"a": Adding}).objects["a"].objections
+    assert "list(self.items)" in objection
+
+
 class Bag(Replicated):
     order: Order | None = None
 

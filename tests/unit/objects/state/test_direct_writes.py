@@ -1,4 +1,4 @@
-"""A write past the journal fails its call, and leaves no trace."""
+"""A write past the journal fails its command, and leaves no trace."""
 
 from functools import cached_property
 
@@ -48,15 +48,6 @@ def test_a_command_fails(cls, body):
     with pytest.raises(CommandFailed, match="setattr"):
         call(machine, "run", body)
     assert machine.digest() == with_effects(cls).digest()
-
-
-@pytest.mark.parametrize("cls", [Plain, Caching])
-@pytest.mark.parametrize("body", WRITES[:4])
-def test_a_query_fails(cls, body):
-    machine = with_effects(cls)
-    with pytest.raises(CommandFailed):
-        call(machine, "look", body)
-    assert (call(machine, "look"), machine.digest()) == ("blue", with_effects(cls).digest())
 
 
 @pytest.mark.parametrize("ending", ["raise KeyError", "self.colour = 'green'"])

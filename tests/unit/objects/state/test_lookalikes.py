@@ -36,8 +36,6 @@ class AnyDict(Constructed, LikeDict):
 
 
 class AnySet(Constructed, LikeSet):
-    _from_iterable = LikeSet._from_iterable
-
     def __init__(self, elements=(), /):
         LikeSet.__init__(self, Journal(), ANYTHING)
         self.update(elements)
