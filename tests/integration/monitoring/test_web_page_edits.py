@@ -135,6 +135,59 @@ def test_the_page_asks_before_another_key_or_a_reload_replaces_a_draft(stage):
     assert page.questions == ["beforeunload"]
 
 
+def test_cancel_asks_only_before_it_discards_a_changed_text(stage):
+    editing(stage, "draft/cancelled")
+    stage.click("Cancel")
+    stage.shows("Discard your unsaved edit?", "#confirm")
+    second_click = (
+        "document.querySelector('#confirm .danger').dispatchEvent(new MouseEvent('click', { detail: 2 }))"
+    )
+    stage.browser.run(second_click)
+    stage.click("Cancel", "#confirm")
+    assert stage.draft() == "mine"
+    stage.click("Cancel")
+    stage.click("Discard", "#confirm")
+    stage.click("Edit")
+    assert stage.draft() == "old"
+    stage.click("Cancel")
+    stage.shows("old", "#key pre")
+
+
+@pytest.fixture
+def phone(stage):
+    stage.browser.use_screen(375, dark=False)
+    yield stage
+    stage.browser.call("Emulation.clearDeviceMetricsOverride")
+
+
+@pytest.mark.parametrize("link", ["All keys", "Cluster"])
+def test_a_draft_that_is_out_of_sight_has_a_link(phone, link):
+    page = phone.browser
+    editing(phone, "draft/hidden")
+    assert not page.text("#draft")
+    page.click(link)
+    phone.shows("unsaved edit of draft/hidden", "#draft")
+    page.click("Continue editing")
+    phone.shows("Save", "#key")
+    assert (phone.draft(), page.text("#draft")) == ("mine", "")
+
+    phone.hold(TXN)
+    phone.save()
+    page.click(link)
+    phone.shows("unsaved edit", "#draft")
+    phone.release()
+    eventually(lambda: not page.text("#draft"), "the end of the notice")
+
+    phone.go("keys?new")
+    phone.shows("New key", "#key")
+    page.type("#key textarea", "new")
+    page.click(link)
+    phone.shows("unsaved edit of the new key", "#draft")
+    page.click("Continue editing")
+    phone.shows("New key", "#key")
+    assert phone.draft() == "new"
+
+
 def test_agreeing_to_discard_a_draft_does_not_answer_an_earlier_question(stage):
     editing(stage, "draft/unwritten")
     stage.click("Save")
@@ -224,6 +277,61 @@ def test_a_lost_answer_and_another_write_are_told_apart(stage, sending, words):
     assert (stage.draft(), stage.kv.get("lost/replaced").value) == ("mine", b"theirs")
 
 
+def test_a_created_or_restored_key_that_has_gone_since_is_not_called_unchanged(stage):
+    def delete_before_the_answer_is_lost():
+        stage.wait_until_held()
+        stage.kv.delete("lost/job")
+        stage.release()
+        stage.shows("change was made, but the key has gone since", "#key")
+
+    stage.open("keys?prefix=lost/job&new")
+    stage.shows("New key", "#key")
+    stage.browser.type("#key textarea", "1")
+    stage.hold(TXN, BREAK, before="await send()")
+    stage.click("Create")
+    delete_before_the_answer_is_lost()
+    stage.click("Create")
+    stage.click("Delete")
+    stage.click("Delete", "#confirm")
+    stage.click("Restore")
+    stage.hold(TXN, BREAK, before="await send()")
+    stage.click("Write", "#confirm")
+    delete_before_the_answer_is_lost()
+
+
+def test_trying_again_does_not_repeat_a_late_creation_whose_key_has_gone(stage):
+    stage.open("keys?prefix=lost/once&new")
+    stage.shows("New key", "#key")
+    stage.browser.type("#key textarea", "mine")
+    stage.intercept(TXN, f"window.sendLate = send; {BREAK}")
+    stage.click("Create")
+    stage.shows("has not confirmed", "#key")
+    stage.kv.put("lost/once", "theirs")
+    stage.kv.delete("lost/once")
+    stage.browser.run("await window.sendLate()")
+    stage.kv.delete("lost/once")
+    stage.click("Create")
+    stage.shows("change was made, but the key has gone since", "#key")
+    assert not stage.kv.range(prefix="lost/once").count
+
+
+def test_the_warning_of_an_unconfirmed_save_stays_after_cancel(stage):
+    editing(stage, "lost/cancelled")
+    stage.intercept(TXN, f"window.sendLate = send; {BREAK}")
+    stage.save()
+    stage.shows("has not confirmed", "#key")
+    stage.click("Cancel")
+    stage.click("Discard", "#confirm")
+    stage.shows("may be outdated", "#key")
+    stage.click("Edit")
+    stage.click("Cancel")
+    stage.shows("may be outdated", "#key")
+    stage.browser.run("await window.sendLate()")
+    stage.click("Refresh")
+    stage.shows("mine", "#key pre")
+    assert "may be outdated" not in stage.browser.text("#key")
+
+
 def test_if_the_server_dies_after_the_write_the_page_finds_out_later(stage):
     editing(stage, "lost/server")
     stage.hold(TXN, BREAK, before="await send()")
@@ -236,3 +344,10 @@ def test_if_the_server_dies_after_the_write_the_page_finds_out_later(stage):
     stage.save()
     stage.shows("your value was written", "#key")
     assert stage.kv.get("lost/server").version == 2
+
+
+def test_a_full_store_is_explained(stage):
+    editing(stage, "full")
+    stage.intercept(TXN, "return new Response('etcdserver: mvcc: database space exceeded', { status: 429 })")
+    stage.save()
+    stage.shows("Nothing was changed. The store is full", "#key")

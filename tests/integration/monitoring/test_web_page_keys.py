@@ -126,6 +126,41 @@ def test_search_and_new_keys_work_in_a_folder_with_an_unusual_name(stage, folder
     assert stage.kv.get(folder + b"ear").value == b"new"
 
 
+def test_spaces_that_are_easy_to_miss_are_marked(stage):
+    names = {
+        b" a": r"\x20a",
+        b"a": "a",
+        b"a ": r"a\x20",
+        b"a  b": r"a\x20\x20b",
+        b"a /": r"a\x20/",
+        b"a b": "a b",
+        "a\u00a0b".encode(): r"a\xc2\xa0b",
+        b"\xff ": r"\xff\x20",
+    }
+    for name in names:
+        stage.kv.put(b"spaces/" + name, "1")
+    stage.open("keys?prefix=spaces/&key=spaces/a%20")
+    stage.shows("8 keys", "#key-list")
+    assert stage.browser.text("#key-list ul").splitlines() == [f"spaces/{each}" for each in names.values()]
+    assert stage.browser.text("#key h2") == r"spaces/a\x20"
+    stage.click("Delete")
+    stage.shows(r"Delete spaces/a\x20?", "#confirm")
+    stage.go("keys?prefix=spaces/a%20")
+    stage.shows("4 keys", "#key-list")
+    assert "spaces/a b" in stage.browser.text("#key-list ul").splitlines()
+
+
+@pytest.mark.parametrize("size", [1_600_000, 4_000_000])
+def test_a_value_that_is_too_large_is_refused_in_plain_words(stage, size):
+    stage.open("keys?prefix=huge&new")
+    stage.shows("New key", "#key")
+    # A hidden field spares the browser the layout of the text.
+    fill = "Object.assign(document.querySelector('#key textarea'), { hidden: true, value: 'x'.repeat($0) })"
+    stage.browser.run(fill, size)
+    stage.click("Create")
+    stage.shows("Nothing was changed. The key or its value is too large", "#key")
+
+
 def test_enter_in_an_empty_form_creates_no_key(stage):
     page = stage.browser
     stage.open("keys?prefix=form/&new")
@@ -155,8 +190,18 @@ def test_released_locks_are_not_among_the_deleted_keys(stage):
     stage.shows("1 key deleted", "#key-list")
     assert stage.browser.text("#key-list ul") == "work/694d8f0c1a2b3c04"
     stage.go(f"keys?key={entry.key.decode()}")
-    stage.shows("a place in a lock", "#key")
+    stage.shows("named after its lease", "#key")
     assert "Restore" not in stage.buttons()
+
+
+def test_a_key_that_is_named_after_its_lease_is_not_called_a_lock(stage):
+    with stage.kv.lease(600) as lease:
+        key = f"svc/web/{lease.id:x}"
+        stage.kv.put(key, "web.example:80", lease=lease)
+    stage.open(f"keys?prefix=svc/&deleted=100000&key={key}")
+    stage.shows("leaves out keys named after their lease", "#key-list")
+    stage.shows("web.example:80", "#key")
+    stage.shows("was named after its lease", "#key")
 
 
 def test_a_deletion_at_the_compacted_revision_does_not_break_the_list(stage):

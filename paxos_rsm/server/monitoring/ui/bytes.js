@@ -23,6 +23,8 @@ const CONTROLS = /(?![\t\n\r])\p{Cc}/gu;
 const ONLY_BLANKS = /^[\s\p{Cf}]+$/u;
 // The second part matches what is not printable. The first one passes over the joiner within an emoji.
 const UNPRINTABLE = /(?<=[\p{ExtPict}\p{EMod}\ufe0f])\u200d(?=\p{ExtPict})|([\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/gu;
+// All spaces but a single plain one between words. A slash begins or ends a name.
+const UNCLEAR_SPACES = /(?! )\p{Zs}|(?<=^|[\s/]) | (?=$|[\s/])/gu;
 
 /** Decodes UTF-8. Returns null if the bytes are not valid, have control characters, or would look like nothing. */
 export function asReadableText(bytes) {
@@ -34,8 +36,10 @@ export function asReadableText(bytes) {
 /** Writes control characters as \x00, except for tabs and line ends. */
 export const withVisibleControls = (text) => text.replace(CONTROLS, (char) => escaped(fromText(char)));
 
-/** Returns text in one line for people: bytes that are not printable are written as \x00. */
-export function shown(bytes) {
+/** Returns text in one line for people: bytes that are not printable or easy to miss are written as \x00. */
+export const shown = (bytes) => printable(bytes).replace(UNCLEAR_SPACES, (char) => escaped(fromText(char)));
+
+function printable(bytes) {
   const text = asText(bytes);
   if (text !== null) return text.replace(UNPRINTABLE, (char, hidden) => (hidden ? escaped(fromText(char)) : char));
   return Array.from(bytes, (byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : escaped([byte]))).join("");

@@ -9,12 +9,13 @@ import { jsonError } from "./json_text.js";
 import { KeyWriter, Outcome } from "./key_writer.js";
 import { pending } from "./panel.js";
 import { confirmed } from "./questions.js";
-import { isQueueEntry, leaseLeftMs } from "./reads.js";
+import { isNamedAfterLease, leaseLeftMs } from "./reads.js";
 import { readRights } from "./rights.js";
 import { valueSheet } from "./values.js";
 import { period } from "./words.js";
 
-export const NOT_RESTORABLE = "This key was a place in a lock, an election or a group. Only its client may create it.";
+export const NOT_RESTORABLE = "This key was named after its lease, as the keys of locks, elections and groups are. "
+  + "The page does not restore such keys, because that could bring back a released lock.";
 const REFRESH = "Refresh to see the key as it is now.";
 
 /** The changes that one view makes to a key. Each method shows its progress and its failure in `place`.
@@ -32,6 +33,11 @@ export class KeyChanges {
     this.#writer = new KeyWriter(key, seen);
     this.#former = former;
     this.#done = done;
+  }
+
+  /** Whether an unconfirmed change may have been made, or may still be made. */
+  get isInDoubt() {
+    return this.#writer.isInDoubt;
   }
 
   /** Writes a draft. After a conflict it shows the key's new state, which the next call replaces. */
@@ -59,6 +65,11 @@ export class KeyChanges {
   async create(bytes, place) {
     const refusal = await this.#change(bytes, undefined, place);
     if (!refusal) return;
+    if (!refusal.present) {
+      this.#writer = new KeyWriter(this.key, undefined);
+      place.replaceChildren(`${refusal.reason} Create it again only if you need it a second time.`);
+      return;
+    }
     const reason = refusal.outcome === Outcome.CONFLICT ? "This key exists already." : refusal.reason;
     place.replaceChildren(`${reason} Open it to change it.`);
   }
@@ -79,7 +90,7 @@ export class KeyChanges {
       const isAgreed = await this.#ask(bytes, "Write", { note, warning: jsonWarning(seen, bytes) });
       return isAgreed ? this.#change(bytes, undefined, place) : null;
     }
-    if (isQueueEntry(former)) {
+    if (isNamedAfterLease(former)) {
       place.replaceChildren(NOT_RESTORABLE);
       return null;
     }
@@ -120,9 +131,11 @@ export class KeyChanges {
       case Outcome.DONE_UNANSWERED:
         this.#done(`The server's answer was lost, but ${bytes ? "your value was written" : "the key was deleted"}.`);
         return null;
-      case Outcome.NOT_YET:
-        place.replaceChildren("The server has not confirmed your change, and the key is unchanged so far. Try again.");
+      case Outcome.NOT_YET: {
+        const state = result.present ? "is unchanged so far" : "does not exist now";
+        place.replaceChildren(`The server has not confirmed your change, and the key ${state}. Try again.`);
         return null;
+      }
       default:
         return result;
     }

@@ -3,7 +3,7 @@
 import { fromBase64, toBase64 } from "./bytes.js";
 import { Compacted, TooManyOperations } from "./errors.js";
 import { eventsSince } from "./events.js";
-import { before, isQueueEntry, reading } from "./reads.js";
+import { before, isNamedAfterLease, reading } from "./reads.js";
 import { call } from "./server_api.js";
 
 const KEYS_AT_ONCE = 100; // a transaction may have 128 operations, unless --max-txn-ops is lower
@@ -48,7 +48,8 @@ export async function lastDeletion(key) {
 
 /** Returns `{keys, isWhole}`: up to `most` keys that were deleted after a revision and do not exist now.
  *
- * The newest is first, and released locks are left out. `isWhole`: the search has covered the whole history.
+ * The newest is first, and keys named after their lease are left out.
+ * `isWhole`: the search has covered the whole history.
  */
 export async function deletedKeys(range, since, most) {
   const { found: recent, isWhole } = await recentDeletions(range, since);
@@ -59,7 +60,7 @@ export async function deletedKeys(range, since, most) {
   const candidates = [...newest.values()];
   const found = [];
   for (let at = 0; at < candidates.length && found.length < most; at += KEYS_AT_ONCE) {
-    const batch = await withoutLocks(candidates.slice(at, at + KEYS_AT_ONCE));
+    const batch = await withoutLeaseNames(candidates.slice(at, at + KEYS_AT_ONCE));
     const answers = await readAll(batch.map(({ key }) => ({ key, count_only: true })));
     found.push(...batch.filter((_, index) => !answers[index].count));
   }
@@ -67,12 +68,12 @@ export async function deletedKeys(range, since, most) {
 }
 
 /** A deletion does not name the key's lease, so this reads the version before it. */
-async function withoutLocks(batch) {
+async function withoutLeaseNames(batch) {
   const suspects = batch.filter(({ key }) => MAY_END_IN_LEASE.test(atob(key)));
   const answers = await readAll(suspects.map(({ key, mod_revision }) =>
     ({ key, revision: String(BigInt(mod_revision) - 1n), keys_only: true })));
-  const locks = new Set(answers.flatMap(({ kvs = [] }) => kvs).filter(isQueueEntry).map((kv) => kv.key));
-  return batch.filter(({ key }) => !locks.has(key));
+  const leftOut = new Set(answers.flatMap(({ kvs = [] }) => kvs).filter(isNamedAfterLease).map((kv) => kv.key));
+  return batch.filter(({ key }) => !leftOut.has(key));
 }
 
 /** Returns the answers to range requests. Splits a transaction that has too many operations. */

@@ -26,6 +26,9 @@ const KINDS = [
   [/has been compacted/, Compacted, "The history has just been compacted. Try again."],
   [/lease not found/, LeaseEnded, "The key's lease has just ended. Try again."],
   [/too many operations/, TooManyOperations, "The request has too many operations."],
+  [/authentication failed/, Refusal, "The name or the password is wrong."],
+  [/request is too large/, Refusal, "The key or its value is too large. Shorten it, or raise --max-request-bytes."],
+  [/database space exceeded/, Refusal, "The store is full. Compact its history, delete keys or raise --quota-backend-bytes."],
 ];
 const REFUSING_STATUSES = [400, 401, 403, 404, 412, 413, 429];
 

@@ -21,12 +21,11 @@ export async function* eventsSince(range, since, filters = []) {
   }
 }
 
-/** Returns the first event of a key after a revision, or undefined if there is none or it is compacted. */
-export async function firstEventAfter(key, revision) {
+/** Yields the events of a key after a revision, or none if that is compacted. */
+export async function* eventsAfter(key, revision) {
   try {
-    for await (const event of eventsSince({ key: toBase64(key) }, revision + 1n)) return event;
+    yield* eventsSince({ key: toBase64(key) }, revision + 1n);
   } catch (error) {
     if (!(error instanceof Compacted)) throw error;
   }
-  return undefined;
 }

@@ -8,10 +8,12 @@ import { showEditor } from "./editor.js";
 import { failure, trying } from "./feedback.js";
 import { history } from "./history.js";
 import { showInPanel } from "./panel.js";
-import { isQueueEntry, leaseLeftMs, read, reading } from "./reads.js";
+import { isNamedAfterLease, leaseLeftMs, read, reading } from "./reads.js";
 import { readRights } from "./rights.js";
 import { valueWithForms } from "./values.js";
 import { count, period, size } from "./words.js";
+
+const IN_DOUBT = "It is not known whether your change was made, so this value may be outdated. Refresh to read it again.";
 
 const note = (text) => make("p", { class: "note" }, text);
 
@@ -63,10 +65,22 @@ function present(key, kv, obstacle, again) {
   if (obstacle) return [facts, valueWithForms(value), obstacleNote(obstacle), history(key, kv, null)];
   const changes = new KeyChanges(key, { seen: kv }, again);
   const said = make("div", { class: "error", role: "alert" });
-  const box = make("div", {}, valueWithForms(value), said,
+  const view = make("div", {}, valueWithForms(value), said,
     make("div", { class: "actions" },
-      make("button", { type: "button", click: () => showEditor(box, value, changes, () => again()) }, "Edit"),
+      make("button", { type: "button", click: () => showEditor(box, value, changes, closeEditor) }, "Edit"),
       make("button", { type: "button", class: "danger", click: () => trying(said, () => changes.remove(said)) }, "Delete")));
+  const box = make("div", {}, view);
+
+  /** A change in doubt may still arrive, so the view keeps `changes`, which can recognise it. */
+  function closeEditor() {
+    if (changes.isInDoubt) {
+      said.replaceChildren(IN_DOUBT);
+      box.replaceChildren(view);
+    } else {
+      again();
+    }
+  }
+
   return [facts, box, history(key, kv, changes)];
 }
 
@@ -78,7 +92,7 @@ async function deleted(key, obstacle, again) {
     make("p", {}, `This key was deleted at revision ${count(deletion.mod_revision)}. Its last value was:`),
     valueWithForms(fromBase64(kv.value)),
   ];
-  if (obstacle || isQueueEntry(kv)) return [...last, obstacleNote(obstacle || NOT_RESTORABLE), history(key, kv, null)];
+  if (obstacle || isNamedAfterLease(kv)) return [...last, obstacleNote(obstacle || NOT_RESTORABLE), history(key, kv, null)];
   const changes = new KeyChanges(key, { former: kv }, again);
   const said = make("div", { class: "error", role: "alert" });
   const restore = () => trying(said, () => changes.restore(kv, said));

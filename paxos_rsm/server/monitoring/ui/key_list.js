@@ -16,6 +16,7 @@ const LOOK_BACK = 100_000; // revisions in which deleted keys are looked for at 
 const LOOK_BACK_FACTOR = 10n;
 const FIRST_KEY = Uint8Array.of(0);
 const ONLY_BEGINNINGS = "The search matches only the beginning of a key, including its folders.";
+const LEFT_OUT = "This leaves out keys named after their lease, as those of locks, elections and groups are.";
 
 const status = (text) => make("p", { class: "note", role: "status" }, text);
 
@@ -84,8 +85,9 @@ async function deleted(view, open) {
   const { keys, isWhole } = await deletedKeys(range, BigInt(header.revision) - revisions, PAGE_KEYS);
   const further = address({ ...view, deleted: fromText(String(revisions * LOOK_BACK_FACTOR)) });
   const place = isWhole ? "since the last compaction" : `in the last ${plural(revisions, "revision")}`;
-  let told = `${keys.length ? plural(keys.length, "key") : "No key"} deleted ${place}, not counting released locks.`;
+  let told = `${keys.length ? plural(keys.length, "key") : "No key"} deleted ${place}.`;
   if (keys.length === PAGE_KEYS) told = `The last ${PAGE_KEYS} deleted keys. Type more of the beginning to find others.`;
+  told += ` ${LEFT_OUT}`;
   if (!keys.length && view.prefix.length) told += ` ${ONLY_BEGINNINGS}`;
   return [
     status(told),
@@ -97,10 +99,15 @@ async function deleted(view, open) {
 }
 
 function links(entries, view, open) {
-  const known = view.prefix.length;
   const attributes = ({ name, isFolder }) => (isFolder
     ? { href: address({ ...kindOf(view), prefix: name }), class: "folder" }
     : { href: address({ ...view, key: name }), "aria-current": compare(name, open) === 0 ? "true" : null });
-  return make("ul", {}, entries.map((entry) => make("li", {}, make("a", attributes(entry),
-    make("span", { class: "known" }, shown(entry.name.subarray(0, known))), shown(entry.name.subarray(known))))));
+  return make("ul", {}, entries.map((entry) => make("li", {}, make("a", attributes(entry), label(entry.name, view.prefix)))));
+}
+
+/** Dims the prefix, unless it is written differently within the name, as a space at its end is. */
+function label(name, prefix) {
+  const text = shown(name);
+  const known = text.startsWith(shown(prefix)) ? shown(prefix) : "";
+  return [make("span", { class: "known" }, known), text.slice(known.length)];
 }

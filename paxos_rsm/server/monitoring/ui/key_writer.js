@@ -2,7 +2,7 @@
 
 import { toBase64 } from "./bytes.js";
 import { Refusal } from "./errors.js";
-import { firstEventAfter } from "./events.js";
+import { eventsAfter } from "./events.js";
 import { readCurrent } from "./reads.js";
 import { call } from "./server_api.js";
 
@@ -17,7 +17,8 @@ export const Outcome = Object.freeze({
 
 /** Changes one version of a key, `seen`, which is undefined if the key does not exist.
  *
- * Every request compares that version, so at most one takes effect, and a change is safe to repeat.
+ * Every request compares that version, so a change is safe to repeat. A missing key has no version, and may have been
+ * created and deleted meanwhile. Only its history shows that, so the writer reads it before it repeats a change.
  */
 export class KeyWriter {
   /** The changes that may have been made, as `{value, after}`. The key was unchanged at the revision `after`. */
@@ -40,7 +41,8 @@ export class KeyWriter {
   async change(bytes, lease) {
     const value = bytes && toBase64(bytes);
     const { kv, revision } = await readCurrent(this.key);
-    if (!this.#isSeen(kv)) return this.#examine(value, kv);
+    const earlier = await this.#examine(value, kv);
+    if (earlier.outcome !== Outcome.NOT_YET) return earlier;
     this.#attempts.push({ value, after: revision });
     try {
       if (await this.#send(value, lease)) return { outcome: Outcome.DONE };
@@ -73,17 +75,24 @@ export class KeyWriter {
   }
 
   async #outcomeOf(value, present) {
-    if (this.#isSeen(present)) return Outcome.NOT_YET;
+    if (present && this.#isSeen(present)) return Outcome.NOT_YET;
     const presentValue = present ? present.value ?? "" : null;
     if (this.#attempts.some((attempt) => attempt.value === presentValue)) {
       return presentValue === value ? Outcome.DONE_UNANSWERED : Outcome.EARLIER_DONE;
     }
     for (const attempt of this.#attempts) {
-      const event = await firstEventAfter(this.key, attempt.after);
-      if (!event) continue;
-      const written = event.type === "DELETE" ? null : event.kv.value ?? "";
-      if (written === attempt.value) return Outcome.REPLACED;
+      if (await this.#isInHistory(attempt)) return Outcome.REPLACED;
     }
-    return Outcome.CONFLICT;
+    return this.#isSeen(present) ? Outcome.NOT_YET : Outcome.CONFLICT;
+  }
+
+  /** An attempt can only be the next change of an existing key, but any creation of a missing one. */
+  async #isInHistory({ value, after }) {
+    for await (const { type, kv } of eventsAfter(this.key, after)) {
+      const written = type === "DELETE" ? null : kv.value ?? "";
+      if (this.seen) return written === value;
+      if (kv.version === "1" && written === value) return true;
+    }
+    return false;
   }
 }

@@ -11,6 +11,12 @@ export function hasDraft() {
   return [...panel.querySelectorAll("textarea, [type=text]")].some((field) => field.value !== field.defaultValue);
 }
 
+/** Calls `callback` whenever the user types in the panel, or its content changes. */
+export function whenPanelChanges(callback) {
+  panel.addEventListener("input", callback);
+  new MutationObserver(callback).observe(panel, { childList: true, subtree: true });
+}
+
 export const isPending = () => panel.querySelector(".pending") !== null;
 
 /** Runs `work` while `place` shows `text`, and the panel accepts neither clicks nor typing. Returns its result. */

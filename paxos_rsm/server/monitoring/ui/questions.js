@@ -13,8 +13,7 @@ export function confirmed(question, action, { warning = "", details = [], isDang
     warning ? make("p", { class: "warning-box", role: "alert" }, warning) : null,
     details,
     make("div", { class: "actions" },
-      make("button", { class: isDangerous ? "danger" : "primary", autofocus: !isDangerous, click: () => answer(true) },
-        action),
+      make("button", { class: isDangerous ? "danger" : "primary", autofocus: !isDangerous, click: agree }, action),
       make("button", { autofocus: isDangerous, click: () => answer(false) }, "Cancel"))));
   dialog.showModal();
   return new Promise((resolve) => { settle = resolve; });
@@ -22,6 +21,11 @@ export function confirmed(question, action, { warning = "", details = [], isDang
 
 /** Answers an open question with no. */
 export const withdrawQuestion = () => answer(false);
+
+/** The second click of a double click was meant for the button that has opened the dialog. */
+function agree(event) {
+  if (event.detail < 2) answer(true);
+}
 
 function answer(isAgreed) {
   dialog.close();

@@ -35,7 +35,7 @@ export async function leaseLeftMs(lease) {
   return Number(TTL) < 0 ? null : Number(TTL) * 1000;
 }
 
-/** Whether this is a place in the queue of a lock, an election or a group. Such a key is named after its lease. */
-export function isQueueEntry({ key, lease }) {
+/** The keys of locks, elections and groups are named like this, but other keys may be too. */
+export function isNamedAfterLease({ key, lease }) {
   return Boolean(lease) && atob(key).endsWith(`/${BigInt(lease).toString(16)}`);
 }
