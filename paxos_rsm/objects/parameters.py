@@ -17,6 +17,10 @@ BINDINGS_MAX = 64
 """Number of ways to call a method whose binding is cached."""
 
 
+class UnknownArgument(WrongValue):
+    """A call has an argument for which the method has no parameter."""
+
+
 class _Receiver(NamedTuple):
     """The parameter that gets one argument."""
 
@@ -81,11 +85,11 @@ class MethodParameters:
         receivers = self._positional[:count]
         if count > len(receivers):
             if Parameter.VAR_POSITIONAL not in self._variadic:
-                raise WrongValue("Extra positional arguments provided")
+                raise UnknownArgument("Extra positional arguments provided")
             receivers += [self._variadic[Parameter.VAR_POSITIONAL]] * (count - len(receivers))
         for name in keywords:
             if (receiver := self._keywords.get(name) or self._variadic.get(Parameter.VAR_KEYWORD)) is None:
-                raise WrongValue(f"Unexpected keyword argument {name[:100]!r}")
+                raise UnknownArgument(f"Unexpected keyword argument {name[:100]!r}")
             if receiver in receivers[:count]:
                 raise WrongValue(f"Argument {name!r} given by name and position")
             receivers.append(receiver)

@@ -53,6 +53,17 @@ def test_wrong_arguments_fail_before_anything_is_sent():
         assert raised(InvalidArgument, method("add").call, arguments, {}).startswith(reason), arguments
 
 
+@pytest.mark.parametrize(("arguments", "named"), [((True,), {}), ((), {"dry": True})])
+def test_only_a_server_that_lacks_a_parameter_advises_a_deployment(arguments, named):
+    class NewShop:
+        def report(self, dry: bool = False) -> None: ...
+
+    newer = CurrentMethod(NewShop, "report", Marked(NewShop.report, True, ()))
+    answer = method("report").run(Shop(), newer.call(arguments, named).partition(b"\0")[2])
+    assert "Deploy" in raised(InvalidArgument, newer.result, answer)
+    assert "Deploy" not in raised(InvalidArgument, method("report").call, arguments, named)
+
+
 def test_the_server_refuses_an_argument_of_the_wrong_type():
     called = method("add")
     with pytest.raises(InvalidArgument, match=r"Shop.add: Expected `str`, got `int` - at `item`"):
