@@ -48,7 +48,7 @@ OPERATIONS = (
     lambda s, k, n: s.items.__delitem__(slice(None, n, 2)),
     lambda s, k, n: s.items.__imul__(n % 3),
     lambda s, k, n: s.items.sort(key=abs, reverse=n > 0),
-    lambda s, k, n: (s.items <= [n], s.items > [n], [n] + s.items, s.items * 2, s.items[::-1], n in s.items),  # noqa: RUF005
+    lambda s, k, n: (s.items <= [n], s.items > [n], [n, *s.items], s.items * 2, s.items[::-1], n in s.items),
     lambda s, k, n: (bisect.insort(s.items, n), bisect.bisect(s.items, n)),
     lambda s, k, n: drained(s.items),
     lambda s, k, n: heapq.heappush(s.heap, (n, k)),
