@@ -24,6 +24,9 @@ class Outside:
 
     def __init__(self) -> None:
         self.random = Random()
+        seal = self.random.randbytes(SMALL_BYTES)
+        self.draw_seal: Callable[[], bytes] = lambda: seal
+        """Returns an account's initial value. It differs only between processes, or a folder would refuse the class."""
         self.vault_bytes = 100_000
         """Size of each initial value of the vault."""
         self.on_run: Callable[[str], None] = lambda tag: None
@@ -83,7 +86,7 @@ class Account(Replicated):
         self.seal = self._draw_seal()
 
     def _draw_seal(self) -> bytes:
-        return OUTSIDE.random.randbytes(SMALL_BYTES)
+        return OUTSIDE.draw_seal()
 
     @command(raises=Overdrawn)
     def post(self, posting: Posting) -> Receipt:

@@ -79,6 +79,7 @@ class BankWorkload(KvWorkload):
     def __init__(self, seed: int, features: Collection[Feature]) -> None:
         super().__init__()
         OUTSIDE.random = rng_for(seed, "entropy")
+        OUTSIDE.draw_seal = lambda: OUTSIDE.random.randbytes(SMALL_BYTES)  # all servers share this process
         OUTSIDE.vault_bytes = LARGE_INITIAL_BYTES if Feature.LARGE_INITIAL_VALUES in features else SMALL_BYTES
         self.release = FIRST
         """The classes of the servers that start from now on."""
