@@ -55,6 +55,7 @@ async def test_prepare_promise_accept_accepted(new_cluster):
             versions=[1],
             process=1,
             level=LEVEL,
+            machine_kind="store",
         )
         proposer, port = Proposer(hello), grpc.aio.server()
         paxos_pb2_grpc.add_PaxosServicer_to_server(proposer, port)

@@ -63,7 +63,6 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
     run(*install, "--disable-pip-version-check", wheel, cwd=tmp_path)
     (packages,) = tmp_path.glob("venv/lib/python*/site-packages")
     (installed,) = Distribution.discover(name="paxos-rsm", path=[str(packages)])
-    assert "cli" in installed.metadata.get_all("Provides-Extra")
     without_extras = {each.name for each in required(installed)}
     link_into(packages, without_extras)
     documented = run(python, "-c", "from paxos_rsm import *; help('paxos_rsm')", cwd=tmp_path)

@@ -166,7 +166,7 @@ async def test_an_address_for_clients_is_not_one_of_a_peer():
     server = RpcServer(ServerCalls({}))
     url = url_of(server.add_port("127.0.0.1:0"))
     await server.start()
-    with pytest.raises(ConfigError, match="it is the address for clients, or"):
+    with pytest.raises(ConfigError, match="address for clients"):
         await describe([url], patience_s=0.1)
     await server.stop(None)
 

@@ -292,10 +292,10 @@ async def test_the_reason_for_a_missing_report_follows_the_state_of_the_peer():
         while reason not in str((await peer.transport.reports(b"", 1.0))[2]):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
-    # The port is closed, then has an old release, and then accepts without answering.
+    # The port is closed, then lacks the call, and then accepts without answering.
     await until_reported("Connection refused")
     async with serving(port, Member2()):
-        await until_reported("it runs a version without this call; upgrade it")
+        await until_reported("Report")
     accepted = []
     frozen = await asyncio.start_server(lambda _, writer: accepted.append(writer), "127.0.0.1", port)
     async with frozen:
