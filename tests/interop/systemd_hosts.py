@@ -59,7 +59,7 @@ class SystemdHost:
     def power_on(self):
         """Starts the boot. Raises Unavailable if this system refuses the namespaces or mounts."""
         self._cgroup.mkdir()
-        arguments = self._name, ":".join(map(str, self._layers)), wheels("cli", "tls", "auth", "objects")
+        arguments = self._name, ":".join(map(str, self._layers)), wheels("tls", "auth", "objects")
         with (self._folder / "console").open("w") as console:
             self._process = subprocess.Popen(
                 [

@@ -158,7 +158,7 @@ def computers(tmp_path_factory):
         for program in ("prometheus", "nft", "curl"):
             command(program)
         # The machines reach no index of packages.
-        pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels("cli", "tls", "auth", "objects"))}
+        pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels("tls", "auth", "objects"))}
         made = Computers(tmp_path_factory.mktemp("page"), pip)  # the path of a socket must be short
     except (FaultUnavailable, Unavailable) as reason:
         pytest.skip(str(reason))

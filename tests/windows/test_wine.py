@@ -41,7 +41,7 @@ def windows_path(path):
 def install_packages():
     """pip evaluates markers for this system, so colorama, which click needs on Windows, is named."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = [each for extra in ("cli", "objects") for each in project["optional-dependencies"][extra]]
+    extras = project["optional-dependencies"]["objects"]
     wanted = [*project["dependencies"], *extras, "colorama"]
     stamp = BUILD / "site" / "wanted.json"
     if not stamp.exists() or json.loads(stamp.read_text()) != wanted:
