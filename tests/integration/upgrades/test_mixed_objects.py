@@ -33,7 +33,7 @@ class Depot(Replicated):
 
     @command
     def deliver(self, parcel: Parcel) -> None:
-        self.streets = [parcel.street] + self.streets
+        self.streets = [parcel.street, *self.streets]
 
     @query
     def has(self, street: str) -> bool:

@@ -21,11 +21,11 @@ from tests.support.tallies import Tally
 from tests.support.till import Till, call_of, outcome
 
 KINDS = {
-    "store": (lambda: load_store({}), MachineKind.STORE, "batch checked guarded stepped timed"),
+    "store": (lambda: load_store({}), MachineKind.STORE, "batch checked guarded jumping stepped timed"),
     "store with objects": (
         lambda: load_store({"stock": Inventory}),
         MachineKind.STORE,
-        "batch checked clock divided effects formed guarded observable stepped timed versioned",
+        "batch checked clock divided effects formed guarded jumping observable stepped timed versioned",
     ),
     "object": (
         lambda: as_machine(Inventory()),

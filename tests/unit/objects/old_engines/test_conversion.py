@@ -1,6 +1,5 @@
 """An object whose log has no effects gets them without waiting for the members that are down."""
 
-
 import msgspec
 import pytest
 
