@@ -89,7 +89,15 @@ VALUES = (
             self._recovered = core.__dict__.setdefault("_recovered", deque())
             self._recovered += mandate.entries
         """,
-        world=(("coup", 0.1), ("loss", 0.2)),
+        world=(
+            ("servers", 3),
+            ("phase2", 0),
+            ("coup", 0.3),
+            ("usurp", 0.3),
+            ("loss", 0.3),
+            ("crash", 0.0),
+            ("kill", 0.0),
+        ),
         rule="rule 5",
         why="entries that an earlier ballot had to propose stay in the queue, and get wrong slots in the next ballot",
     ),
