@@ -113,7 +113,8 @@ def shared_values(template: Any, folder: str) -> Iterator[str]:
     shapes = definition_of(cls).shapes
     constant = {name: shape.parts(vars(template)[name]) for name, shape in shapes.items()}
     for seed in range(SAMPLES):
-        state = vars(other := cls.__new__(cls))
+        other = cls.__new__(cls)
+        state = vars(other)
         state["_journal"].at = (seed,)  # for `self.random`
         other.__init__()
         constant = {

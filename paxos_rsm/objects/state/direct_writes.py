@@ -17,7 +17,9 @@ def command_without_direct_writes(run: Callable[..., bytes]) -> Callable[..., by
         notes = journal.notes
         if notes is None:  # an old log
             return run(replicated, data)
-        before, first_change, first_note = state.copy(), len(journal.changes), len(notes)
+        before = state.copy()
+        first_change = len(journal.changes)
+        first_note = len(notes)
         try:
             answer = run(replicated, data)
         finally:
