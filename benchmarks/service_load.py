@@ -301,7 +301,7 @@ async def write_during_snapshots(run: ShopRun) -> Figures:
                 group.create_task(commands.time(shop.Add(item(padding=bytes(ITEM_BYTES))), due))
                 due += 1 / WRITES_PER_S
                 await asyncio.sleep(due - time.monotonic())
-    if any(run.logged("dump_in_child has failed")):
+    if any(run.logged("a dump in a child has failed")):
         raise RuntimeError("a child has failed to dump")
     return run.changes_since(elections) | {"peak memory, MB": run.peak_mb()} | commands.figures("command")
 

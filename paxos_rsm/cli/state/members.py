@@ -79,9 +79,9 @@ async def _require_quick_dumps(endpoint: str, timeout_s: float) -> None:
     slowest_ms = max((server.slow_dump_ms for server in overview.servers), default=0)
     if slowest_ms:
         raise Failure(
-            f"a dump blocks a member for {slowest_ms / 1000:.1f} s, so two at once could stop the cluster. Set "
-            "`dump_in_child` in a service. Or stop the writes, run `paxos-rsm snapshot save` at each member in turn, "
-            "and compare the files"
+            f"a dump blocks a member for {slowest_ms / 1000:.1f} s, so two at once could stop the cluster. Let "
+            "a service dump in a child (docs/build/large-states.md). Or stop the writes, run "
+            "`paxos-rsm snapshot save` at each member in turn, and compare the files"
         )
 
 

@@ -84,7 +84,7 @@ def test_a_member_whose_load_drops_data_starts_and_warns(new_bank, tmp_path):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux dumps in a child")
 def test_members_that_dump_in_a_child_are_compared_while_clients_write(new_bank):
-    cluster = new_bank({CLASS: f"{CLASS}    dump_in_child = True\n"}, command=server_command())
+    cluster = new_bank({}, command=server_command())
     finished = threading.Event()
 
     def write():

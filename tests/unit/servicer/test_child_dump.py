@@ -6,16 +6,16 @@ import signal
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count, repeat
 from types import SimpleNamespace
 
 import pytest
 
 from paxos_rsm.machines.slices import SLICE_BYTES, SnapshotAbandoned
-from paxos_rsm.servicer.machine.service_machine import local_state_of
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine, local_state_of
 from paxos_rsm.util.os.resources import descriptors
-from tests.support.till import Till, add, noticed, restored
+from tests.support.till import Till, add, noticed, restored, stubs
 
 if sys.platform != "linux":
     pytest.skip("only Linux dumps in a child", allow_module_level=True)
@@ -23,6 +23,13 @@ if sys.platform != "linux":
 from paxos_rsm.servicer.machine import child_dump
 
 pytestmark = pytest.mark.filterwarnings("error")
+
+
+class DeclaredTill(ServiceMachine, stubs.TillServicer):
+    notes: list[str] = []  # noqa: RUF012
+
+    def Add(self, request, context):
+        return request
 
 
 def pipes_and_memory_files():
@@ -98,6 +105,7 @@ def test_a_child_ignores_signals_and_the_locks_of_other_threads(children, capfd)
     ("dump", "word"),
     [
         (lambda file: 1 // 0, "ZeroDivisionError"),
+        (lambda file: len(None), "TypeError"),
         (lambda file: sys.exit(0), "SystemExit"),
         (lambda file: os._exit(0), "status"),
         (lambda file: bytes(1 << 62), "MemoryError"),
@@ -113,6 +121,18 @@ def test_after_a_failure_the_member_dumps_by_itself(children, caplog, dump, word
     slices.close()
     assert word in caplog.records[-1].args[0]
     assert dumps.start(bytes) is None
+
+
+def test_an_unsavable_value_fails_only_its_own_dump(children, caplog):
+    till = noticed(DeclaredTill())
+    local_state_of(till).dumper = child_dump.ChildDumper(is_declared=True)
+    till.notes.append(object())
+    with closing(till.snapshot()) as slices, pytest.raises(TypeError, match=r"self\.notes\[0\]"):
+        list(slices)
+    till.notes[0] = "saved"
+    assert b"saved" in b"".join(till.snapshot())
+    assert len(children) == 2
+    assert not caplog.records
 
 
 def spin():
