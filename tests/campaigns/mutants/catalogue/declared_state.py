@@ -58,15 +58,15 @@ DECLARED_STATE = (
     Mutant(
         name="dump-of-another-shape-loads",
         at=f"{PACKAGE}.dumps:_current_document",
-        old="_check_shape(declaration, old.shape, version)",
+        old="raise _shape_refusal(declaration, changes, version)",
         new="pass",
         rule=NOT_SILENT,
-        why="a renamed field falls back to its default",
-        tests=(f"{TESTS}/test_migration.py::test_a_changed_shape_needs_a_higher_oldest_version",),
+        why="a field in euros gets the saved cents",
+        tests=(f"{TESTS}/test_migration.py::test_a_new_type_needs_a_new_version_even_if_the_values_fit",),
     ),
     Mutant(
         name="migration-runs-again",
-        at=f"{PACKAGE}.dumps:_current_document",
+        at=f"{PACKAGE}.declaration:StateDeclaration.migrations_after",
         old="number > version",
         new="number >= version",
         rule="a migration runs only for states from before its version",
@@ -84,7 +84,7 @@ DECLARED_STATE = (
     ),
     Mutant(
         name="random-migration-is-accepted",
-        at=f"{PACKAGE}.dumps:_current_document",
+        at=f"{PACKAGE}.dumps:_converted",
         old="run(conversion) != converted",
         new="False",
         rule="all members convert a state alike",
