@@ -16,7 +16,7 @@ from paxos_rsm.machines.failures import describe_failure
 from paxos_rsm.machines.slices import Slices, SnapshotAbandoned
 from paxos_rsm.server.monitoring.problems import problems_of
 from paxos_rsm.servicer.machine.receipts import BATCH_BYTES_MAX, Receipts
-from paxos_rsm.servicer.machine.service_machine import local_state_of
+from paxos_rsm.servicer.machine.service_machine import local_state_of, parts_of
 from paxos_rsm.servicer.machine.snapshots import LENGTH_BYTES, MAGIC
 from tests.stage import simulated, staged, until
 from tests.support.till import ADD, AT, Entry, Till, call_of, noticed, restored, stubs
@@ -34,9 +34,9 @@ def test_a_snapshot_in_batches_has_the_bytes_of_one_message(seed):
     for number in range([0, 1, 256, 1500][seed]):
         size = rng.choice([0, 90, 95, 16_350, 40_000 * (number % 500 < 200)])
         noticed(till, time_ms=1 + number).apply(call_of(ADD, str(number), reply_bytes=size), AT)
-    receipts, slices = list(till._ServiceMachine__receipts), till.snapshot()
+    receipts, slices = list(parts_of(till).receipts), till.snapshot()
     head = ServiceSnapshot(cluster_version=till.cluster_version, time_ms=till.time_ms, receipts=receipts)
-    head.terms = till._ServiceMachine__upgrades.terms.encoded if receipts else b""
+    head.terms = parts_of(till).upgrades.terms.encoded if receipts else b""
     noticed(till, time_ms=10**6).apply(call_of(ADD, "later", cents=1), AT)
     assert (
         b"".join(slices) == MAGIC + head.ByteSize().to_bytes(LENGTH_BYTES) + head.SerializeToString() + b"0"
