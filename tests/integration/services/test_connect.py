@@ -168,6 +168,7 @@ async def test_bad_requests_name_their_cause_and_never_run(ports):
     for status, word, path, body, headers in [
         (400, "sise", SEND, b'{"sise": 1}', {}),
         (400, "base64", SEND, b'{"data": "a b c d"}', {"connect-protocol-version": "1"}),
+        (400, "added", SEND, b'{"added": 1}', {"connect-protocol-version": "1"}),
         (400, "deep", SEND, b"[" * 100_000, {}),
         (400, "max-request-bytes", SEND, gzip.compress(large), zipped),
         (400, "max-request-bytes", SEND, large[:2_000_000] + b'"}', {}),
