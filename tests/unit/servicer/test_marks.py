@@ -1,6 +1,6 @@
 """What ``@not_replicated`` and ``@private`` mean for a class, and what ``self`` offers in a marked method."""
 
-from functools import singledispatchmethod, wraps
+from functools import partial, singledispatchmethod, wraps
 from types import SimpleNamespace
 
 import grpc
@@ -42,6 +42,65 @@ def test_a_mark_counts_below_or_above_a_decorator_and_for_overrides(mark, paths)
         for cls in marked, type("Child", (marked,), {"Drop": echo()}):
             assert "/desk.Desk/Drop" in getattr(schema_of(cls), paths)
     assert "/desk.Desk/Drop" not in getattr(schema_of(Desk), paths)
+
+
+def bare(method):
+    return lambda self, request, context: method(self, request, context)
+
+
+def in_default(method):
+    return lambda self, request, context, method=method: method(self, request, context)
+
+
+def in_table(method):
+    table = {"method": method}
+    return lambda self, request, context: table["method"](self, request, context)
+
+
+class InObject:
+    def __init__(self, method):
+        self.method = method
+
+    def __get__(self, instance, owner):
+        return self if instance is None else partial(self.method, instance)
+
+
+@pytest.mark.parametrize(("mark", "paths"), [(private, "private_paths"), (not_replicated, "unreplicated")])
+@pytest.mark.parametrize(
+    ("above", "below"),
+    [(bare, wrapped), (bare, bare), (in_default, bare), (InObject, bare), (in_table, wrapped)],
+)
+def test_a_mark_counts_below_a_decorator_without_wraps(mark, paths, above, below, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.servicer.messages.marks._marked_names", set())
+
+    class Marked(Desk):
+        @above
+        @mark
+        @below
+        def Drop(self, request, context):
+            return request
+
+        @above
+        @below
+        def Count(self, request, context):
+            return request
+
+    for cls in Marked, type("Child", (Marked,), {"Drop": echo()}):
+        assert "/desk.Desk/Drop" in getattr(schema_of(cls), paths)
+        assert "/desk.Desk/Count" not in getattr(schema_of(cls), paths)
+
+
+def test_a_class_does_not_get_the_mark_of_an_earlier_one_with_its_name():
+    def with_decorator(decorator):
+        class Edited(Desk):
+            @decorator
+            def Drop(self, request, context):
+                return request
+
+        return Edited
+
+    assert "/desk.Desk/Drop" not in schema_of(with_decorator(private)).public
+    assert "/desk.Desk/Drop" in schema_of(with_decorator(wrapped)).public
 
 
 def test_one_variant_of_a_dispatched_method_can_be_private():
