@@ -16,5 +16,5 @@ Only a member uses the others::
     thread_link  implements the link, by passing each step to the event loop
     stopping     ends the calls when the member stops
     garbage      frees the reference cycles that methods leave behind
-    new_fields   warns of fields that are lost during an upgrade
+    new_fields   refuses fields that would be lost during an upgrade
 """

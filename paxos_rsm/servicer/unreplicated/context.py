@@ -60,7 +60,10 @@ class CallContext(ServiceContext):
     # ---- the end of the call -------------------------------------------------------------------------------
 
     def is_active(self) -> bool:
-        """Whether the caller still waits. Once this is False, commands fail if the call has an idempotency key."""
+        """Whether the caller still waits.
+
+        Once this is False, a call with an idempotency key can run its first command, but no further one.
+        """
         if self._link.is_over():
             self._link.note_end_seen()
         return not self._link.has_seen_end
@@ -68,7 +71,7 @@ class CallContext(ServiceContext):
     def time_remaining(self) -> float | None:
         """Returns the seconds until the caller's deadline, or None.
 
-        Once you have asked, a call with an idempotency key runs no command after the deadline.
+        Once you have asked, a call with an idempotency key can run only its first command after the deadline.
         """
         self._link.note_deadline_seen()
         return self._link.time_remaining()
@@ -76,14 +79,14 @@ class CallContext(ServiceContext):
     def add_callback(self, callback: Callable[[], object]) -> bool:
         """Calls ``callback`` in another thread when the call ends. Returns False instead if it has already ended.
 
-        Once the callbacks have started, commands fail if the call has an idempotency key, as after :meth:`is_active`.
+        Once the callbacks have started, a call with an idempotency key can run only its first command.
         """
         return self._link.add_callback(callback)
 
     def cancel(self) -> None:
         """Ends the call with CANCELLED, and tells clients not to retry it. Any thread may call this.
 
-        The method runs on until its next wait. Its commands fail if the call has an idempotency key.
+        The method runs on until its next wait. If the call has an idempotency key, only its first command can run.
         """
         self._link.cancel()
 
