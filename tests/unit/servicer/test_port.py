@@ -2,16 +2,26 @@
 
 import asyncio
 import gc
+from unittest.mock import patch
 
 import pytest
 
-from paxos_rsm.errors import ConfigError, MachineFailed
+from paxos_rsm.api.embedded_client import STEP_S
+from paxos_rsm.errors import (
+    ClientError,
+    ConfigError,
+    DeadlineExceeded,
+    MachineFailed,
+    Unavailable,
+    UnknownOutcome,
+)
 from paxos_rsm.grpcio import admin_pb2_grpc
+from paxos_rsm.servicer.messages.calls import STARTING
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.server_call import ServerCall
 from tests.stage import settle, simulated, staged, staged_cluster, until
 from tests.support.protos import compiled
-from tests.support.till import ADD, GET, Entry, Till, raising
+from tests.support.till import ADD, GET, Entry, Till, call_of, outcome, raising
 
 pytestmark = simulated
 
@@ -153,6 +163,64 @@ async def test_a_fatal_error_stops_the_member_only_in_a_command():
         async with staged(Till(raising(OSError))) as stage:
             outcomes += [await call(stage, GET), await call(stage, GET), await call(stage, ADD, key="k")]
     assert outcomes == ["UNKNOWN", "UNKNOWN", "UNAVAILABLE"]
+
+
+@pytest.mark.parametrize("error_type", [PermissionError, UnknownOutcome, Unavailable, DeadlineExceeded])
+async def test_no_caller_gets_the_text_of_an_exception_in_a_query(error_type, caplog):
+    async with staged(Till(raising(error_type("pin-4711")))) as stage, stage.client() as client:
+        with pytest.raises(RpcError) as plain:
+            await stage.channel.unary(GET, b"")
+        texts = [plain.value.details]
+        for caller in client, stage.server:
+            try:
+                texts.append(outcome(await caller.query(call_of(GET))))
+            except ClientError as error:
+                texts.append(str(error))
+    assert ["server log" in each and "4711" not in each for each in texts] == [True] * 3
+    assert "pin-4711" in caplog.text
+
+
+async def test_no_caller_gets_the_text_of_the_error_that_stops_a_member():
+    async with staged(Till()) as stage, stage.client() as client:
+        await client.submit(call_of(ADD))
+        with patch.object(stage.loop.replica.machine, "_failure", "it raised OSError: pin-4711"):
+            with pytest.raises(RpcError) as plain:
+                await stage.channel.unary(GET, b"")
+            with pytest.raises(ClientError) as in_session:
+                await client.query(call_of(GET), timeout_s=1)
+    assert plain.value.code.name == "UNAVAILABLE"
+    assert "4711" not in plain.value.details + str(in_session.value)
+
+
+async def test_no_caller_gets_the_text_of_a_fatal_error_in_a_command():
+    errors = []
+
+    async def call_in_every_way():
+        async with staged(Till(raising(OSError("pin-4711")))) as stage, stage.client() as client:
+            await client.query(call_of(ADD))
+            commands = (
+                stage.channel.unary(ADD, b""),
+                client.submit(call_of(ADD), timeout_s=1),
+                stage.server.submit(call_of(ADD)),
+            )
+            errors.extend(await asyncio.gather(*commands, return_exceptions=True))
+
+    with pytest.raises(MachineFailed, match="4711"):
+        await call_in_every_way()
+    assert [isinstance(each, Exception) and "4711" not in str(each) for each in errors] == [True] * 3
+
+
+async def test_a_command_that_was_not_executed_is_repeated_at_once_while_the_service_runs(stage):
+    refusals = iter([STARTING] * 20)
+    apply = Till.apply
+    with patch.object(Till, "apply", lambda *arguments: next(refusals, None) or apply(*arguments)):
+        began_s = asyncio.get_running_loop().time()
+        plain, embedded = await asyncio.gather(
+            call(stage, ADD, cents=1), stage.server.submit(call_of(ADD, cents=1))
+        )
+    assert sorted([plain, outcome(embedded)]) == [1, 2]
+    assert next(refusals, None) is None
+    assert asyncio.get_running_loop().time() - began_s < 5 * STEP_S  # in simulated time
 
 
 async def test_waiting_commands_have_limited_memory():
