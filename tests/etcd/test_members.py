@@ -105,7 +105,12 @@ Maintenance/MoveLeader targetID: 1
 
 
 def refusal(calls: Calls, line: str) -> tuple[str, str]:
-    """Returns the status and message of a call that must fail."""
+    """Returns the status and message of a call that must fail.
+
+    etcd 3.4 answers a membership change before its Raft marks that change as applied, and silently drops another one
+    that arrives in between. A linearizable read ends only after that mark.
+    """
+    calls.ask("KV/Range key: 'k'")
     with pytest.raises(grpc.RpcError) as refused:
         calls.ask(line)
     return refused.value.code().name, refused.value.details()
