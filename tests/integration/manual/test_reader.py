@@ -160,7 +160,6 @@ def test_the_guide_to_the_state_tries_a_repair_on_the_market(reader):
         (reader.folder / name).write_text(texts[0])
     reader.read(page)
     assert '"reserved":4' in reader.type("paxos-rsm state")
-    reader.read("docs/operate/backup.md", begin="### Check the class", end="### When a backup counts")
 
 
 def test_the_slot_log(reader):

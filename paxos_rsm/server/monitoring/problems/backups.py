@@ -12,9 +12,9 @@ BACKUP_LATE_MS = HOUR_MS
 """Milliseconds by which a regular backup may be late."""
 
 REPAIR_LOAD = (
-    "The log of the backup job has the cause. If that code is not the members', install theirs. Otherwise restart no "
-    "member: correct the data with a command, or fix `load`. The next backup that loads with `--machine` ends this "
-    "problem (docs/operate/backup.md#test-that-backups-load)"
+    "The log of the backup job has the cause. Check that its `--machine` names the members' class, and that it has "
+    "their code. If both are right, restart no member: correct the data with a command, or fix `load`. The next backup "
+    "that loads ends this problem (docs/operate/backup.md#test-that-backups-load)"
 )
 
 
@@ -31,7 +31,7 @@ def overdue_backup(answering: Sequence[pb.ServerOverview], now_ms: int) -> Itera
 
 def unloadable_backup(answering: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
     if any(server.backup_is_unloadable for server in answering):
-        text = "`load` fails on the last tested backup, with the code on the backup machine"
+        text = "the backup job cannot import its class, or `load` fails on the last tested backup"
         yield alert("PaxosSnapshotsFail", text, remedy=REPAIR_LOAD)
 
 

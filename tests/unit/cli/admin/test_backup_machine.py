@@ -17,11 +17,13 @@ from tests.support.shelves import Shelf, filled, write_backup_of
 from tests.unit.cli.helpers import ROOT, run, shown
 
 SHELVES = shelves.__name__
-LOADED, UNLOADABLE, NOT_TESTED = LoadVerdict
+LOADED, UNLOADABLE, NOT_TESTED, UNUSABLE_CLASS = LoadVerdict
 CHILD_CODE = """
 import os, sys, threading
 from tests.support.shelves import Shelf
 
+class Unborn(Shelf):
+    def __init__(self): raise KeyError
 class Crashing(Shelf):
     def load(self, state): os._exit(0)
 class Exiting(Shelf):
@@ -39,6 +41,7 @@ class Threaded(Shelf):
 def saved(tmp_path, monkeypatch):
     """A backup of version 1. The child finds the user's code in its working directory."""
     (tmp_path / "mine.py").write_text(CHILD_CODE)
+    (tmp_path / "script.py").write_text("raise SystemExit(0)")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     return Path(write_backup_of(filled(nut=46), tmp_path / "b.db"))
@@ -51,14 +54,19 @@ def saved(tmp_path, monkeypatch):
         ("mine:Threaded", LOADED, ""),
         (f"{SHELVES}:MigratingRename", LOADED, ""),
         (f"{SHELVES}:FailingLoad", UNLOADABLE, "bad price"),
-        (f"{SHELVES}:DeclaredShelf", NOT_TESTED, "saved this state"),
-        ("missing:Shelf", NOT_TESTED, "no module"),
+        (f"{SHELVES}:DeclaredShelf", UNUSABLE_CLASS, "saved this state"),
+        ("missing:Shelf", UNUSABLE_CLASS, "no module"),
+        ("mine:Shlef", UNUSABLE_CLASS, "Shlef"),
+        ("mine:Unborn", UNUSABLE_CLASS, "KeyError"),
+        ("script:Shelf", UNUSABLE_CLASS, "sys.exit"),
         ("mine:Crashing", NOT_TESTED, "exit code 0"),
         ("mine:Exiting", NOT_TESTED, "exit code 0"),
         ("mine:Hungry", NOT_TESTED, "MemoryError"),
     ],
 )
-def test_only_a_failing_load_condemns_a_backup(saved, capfd, machine, verdict, words):
+def test_the_verdict_tells_a_failing_load_from_a_wrong_class_and_an_unfinished_test(
+    saved, capfd, machine, verdict, words
+):
     assert try_to_load(machine, saved) is verdict
     printed = capfd.readouterr()
     assert printed.out == ""
@@ -128,7 +136,7 @@ def job(start, tmp_path, monkeypatch):
 
 def test_keep_spares_only_the_newest_backup_that_has_loaded(job):
     assert '"load_tested": true' in job.run(LOADED, "-w", "json").stdout
-    for verdict, code in ((UNLOADABLE, 1), (NOT_TESTED, 0), (UNLOADABLE, 1)):
+    for verdict, code in ((UNLOADABLE, 1), (NOT_TESTED, 0), (UNUSABLE_CLASS, 1)):
         assert job.run(verdict).exit_code == code
         assert job.files() == [job.tested[0], job.tested[-1]]
     job.run(LOADED)
@@ -139,8 +147,9 @@ def test_keep_spares_only_the_newest_backup_that_has_loaded(job):
     assert job.files() == [Path(untested["path"])]
 
 
-def test_the_alert_lasts_until_a_backup_loads(job):
-    job.run(UNLOADABLE)
+@pytest.mark.parametrize("failure", [UNLOADABLE, UNUSABLE_CLASS])
+def test_the_alert_lasts_until_a_backup_loads(job, failure):
+    job.run(failure)
     assert job.alerts() == ["PaxosSnapshotsFail"]
     job.run(NOT_TESTED)
     run(*job.line)
