@@ -4,7 +4,10 @@ import os
 import re
 import shutil
 import subprocess
+import sys
+import venv
 from dataclasses import replace
+from zipfile import ZipFile
 
 import pytest
 
@@ -19,17 +22,18 @@ FIRST = ClusterPlan({"db1": ["::1"]})
 KEYS = replace(FIRST, cluster="keys", client_port=2479, peer_port=2480)
 PROGRAMS = {
     "id": "echo 0",
+    "getent": "exit 2",
     "systemctl": 'echo "$*" >> "$TMPDIR/calls"',
     "install": f"exec {shutil.which('install')} $(echo \" $*\" | sed 's/ -g [^ ]*//')",
     "ssh": 'exec sh -c "$2"',
 }
 PIP = """
-case "$*" in *--dry-run*) step=check ;; *) step=install ;; esac
-echo "pip $step" >> "$TMPDIR/calls"
-[ $step = check ] || echo "#!${0%/*}/python" > "${0%/*}/new-script"
-case "$*" in *fails_$step*) exit 1 ;; esac
+echo "pip install" >> "$TMPDIR/calls"
+echo "#!${0%/*}/python" > "${0%/*}/new-script"
+case "$*" in *failing*) exit 1 ;; esac
 """
-"""Fails for a wheel that is named after the step."""
+"""Fails for a wheel with the name ``failing``."""
+PYTHON = f'exec {sys.executable} "$@"'
 
 
 class FolderMachine:
@@ -38,6 +42,7 @@ class FolderMachine:
         programs = {f"stubs/{name}": text for name, text in PROGRAMS.items()}
         programs |= {f"root/opt/{plan.unit}/bin/paxos-rsm": "env" for plan in (FIRST, KEYS)}
         programs |= {f"root/opt/{plan.unit}/bin/pip": PIP for plan in (FIRST, KEYS)}
+        programs |= {f"root/opt/{plan.unit}/bin/python": PYTHON for plan in (FIRST, KEYS)}
         for name, text in programs.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -54,6 +59,11 @@ class FolderMachine:
                 re.sub(r"(?<![\w.}])/(etc|opt|var|usr/local)\b", rf"{self.root}/\1", file.read_text())
             )
         environment = {"PATH": f"{self.folder}/stubs:{os.environ['PATH']}", "TMPDIR": str(self.folder)}
+        environment |= {
+            "PIP_CONFIG_FILE": os.devnull,
+            "PIP_NO_INDEX": "1",
+            "PIP_FIND_LINKS": str(self.folder),
+        }
         (self.folder / "calls").write_text("")
         ended = subprocess.run(
             ["sh", folder / "install.sh", *arguments], env=environment, capture_output=True, text=True
@@ -65,7 +75,7 @@ class FolderMachine:
         before = self.files()
         said = self.install(*arguments, code=1)
         assert self.files() == before
-        assert self.calls() in ([], ["pip check"])
+        assert self.calls() in ([], ["pip install"])
         return said
 
     def calls(self):
@@ -157,12 +167,11 @@ def test_the_command_has_the_key_of_root_only_on_the_admin_machine(machine, part
 
 
 @pytest.mark.parametrize("host", [[], ["db1"]])
-def test_a_restart_stops_the_server_between_the_checks_and_the_new_code(machine, host):
+def test_a_restart_prepares_the_code_before_it_stops_the_server(machine, host):
     assert machine.install("first", FIRST, "--restart", *host, machine.wheel("paxos_rsm")) == ""
     assert machine.calls() == [
-        "pip check",
-        "stop paxos-rsm",
         "pip install",
+        "stop paxos-rsm",
         "daemon-reload",
         "start paxos-rsm",
     ]
@@ -182,12 +191,12 @@ def test_after_a_preparation_the_server_is_down_without_any_run_of_pip(machine, 
     assert list(program.parent.glob("paxos-rsm.*")) == []
 
 
-@pytest.mark.parametrize(("name", "code"), [("other", 0), ("fails_install", 1)])
+@pytest.mark.parametrize(("name", "code"), [("other", 0), ("failing", 1)])
 def test_a_preparation_of_other_code_or_a_failed_one_is_not_used(machine, name, code):
     machine.install("first", FIRST, "--prepare", machine.wheel(name), code=code)
     assert machine.calls() == ["pip install"]
     machine.install("first", FIRST, "--restart", machine.wheel("paxos_rsm"))
-    assert machine.calls()[:3] == ["pip check", "stop paxos-rsm", "pip install"]
+    assert machine.calls()[:2] == ["pip install", "stop paxos-rsm"]
     assert list(machine.root.glob("opt/paxos-rsm.*")) == []
 
 
@@ -203,9 +212,9 @@ def test_only_a_restart_starts_or_reloads_a_service(machine):
 
 def test_a_refused_restart_leaves_the_server_running(machine):
     assert "another CA" in machine.refuse("second", replace(FIRST, client_port=2479), "--restart")
-    assert "pip cannot" in machine.refuse("first", FIRST, "--restart", machine.wheel("fails_check"))
+    assert "pip cannot" in machine.refuse("first", FIRST, "--restart", machine.wheel("failing"))
 
-    package = shutil.copy(machine.wheel("fails_check"), machine.folder / "first")
+    package = shutil.copy(machine.wheel("failing"), machine.folder / "first")
     assert "pip cannot" in machine.refuse(
         "first", replace(FIRST, package=os.path.basename(package)), "--restart"
     )
@@ -275,6 +284,94 @@ def test_settings_that_the_server_accepts_are_installed(machine, assignments):
 
 
 def test_a_failure_after_the_stop_says_that_the_server_is_not_running(machine):
-    said = machine.install("first", FIRST, "--restart", machine.wheel("fails_install"), code=1)
+    (machine.folder / "stubs/install").write_text("#!/bin/sh\nexit 1\n")
+    said = machine.install("first", FIRST, "--restart", machine.wheel("paxos_rsm"), code=1)
     assert "is not running" in said
-    assert "start paxos-rsm" not in machine.calls(), "half of the new code must not run"
+    assert "start paxos-rsm" not in machine.calls(), "half of an installation must not run"
+
+
+def with_code(machine, text):
+    """Gives the server the module ``shop``, in a folder that only its settings name."""
+    (folder := machine.folder / "my code").mkdir()
+    (folder / "shop.py").write_text(text)
+    machine.append(f' PYTHONPATH = "{folder}"\r\n')
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("import forgotten", "forgotten"),
+        ("class Shpo: ...", "AttributeError"),
+        ("raise SystemExit(0)", "cannot be imported"),
+        ("from paxos_rsm.grpcio import ServiceMachine\nclass Shop(ServiceMachine): ...", "servicer"),
+    ],
+)
+@pytest.mark.parametrize("flag", ["--prepare", "--restart"])
+def test_no_server_is_stopped_for_a_class_that_cannot_be_imported(machine, flag, code, words):
+    with_code(machine, code)
+    assert words in machine.refuse("first", replace(FIRST, state_machine="shop:Shop"), flag)
+
+
+def test_the_classes_of_objects_and_of_the_backup_job_are_imported_too(machine):
+    plan = replace(FIRST, objects=["a/=collections:Counter", "b=shop:Shop"])
+    assert "shop:Shop cannot" in machine.refuse("first", plan, "--prepare")
+
+    package = shutil.copy(machine.wheel("shop"), machine.folder / "first")
+    plan = replace(FIRST, state_machine="shop:Shop", package=os.path.basename(package))
+    assert "shop:Shop cannot" in machine.install("first", plan, "--restart", part="backup", code=1)
+
+
+def test_a_preparation_for_another_class_is_not_used(machine):
+    machine.install("first", replace(FIRST, state_machine="collections:Counter"), "--prepare")
+    machine.install("first", replace(FIRST, state_machine="shop:Shop"), "--restart", code=1)
+    assert machine.calls() == []
+
+
+def test_the_import_has_the_settings_of_the_unit_and_creates_no_machine(machine):
+    code = """
+import os, threading
+assert (os.environ["GREETING"], os.getcwd(), os.getenv("TMPDIR")) == ("a $b c", "/", None)
+print("no line end", end="")
+threading.Thread(target=threading.Event().wait).start()
+class Shop:
+    def __init__(self): raise AssertionError("this could open the files of the running server")
+"""
+    with_code(machine, code)
+    machine.append("GREETING=overridden\nGREETING=a $b c\n#GREETING=comment\n")
+    assert machine.install("first", replace(FIRST, state_machine="shop:Shop"), "--restart") == ""
+
+
+def test_no_server_is_stopped_for_a_program_that_cannot_start(machine):
+    (machine.root / "opt/paxos-rsm/bin/paxos-rsm").write_text("#!/bin/sh\nexit 1\n")
+    assert "cannot start" in machine.refuse("first", FIRST, "--restart")
+
+
+def real_wheel(folder, name, version, requirement=""):
+    """Writes a wheel with one module, which for paxos_rsm is a command that does nothing."""
+    path, info = folder / f"{name}-{version}-py3-none-any.whl", f"{name}-{version}.dist-info"
+    metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+    with ZipFile(path, "w") as wheel:
+        wheel.writestr(f"{name}.py", "def main(): ...\n")
+        wheel.writestr(f"{info}/METADATA", metadata + (requirement and f"Requires-Dist: {requirement}\n"))
+        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{info}/RECORD", "")
+        if name == "paxos_rsm":
+            wheel.writestr(f"{info}/entry_points.txt", "[console_scripts]\npaxos-rsm = paxos_rsm:main\n")
+    return path
+
+
+@pytest.mark.timeout(300)
+def test_a_real_pip_breaks_the_requirements_of_neither_the_program_nor_the_package(machine):
+    def with_package(version, requirement):
+        return replace(FIRST, package=real_wheel(machine.folder / "first", "shop", version, requirement).name)
+
+    venv.create(machine.root / "opt/paxos-rsm", clear=True, symlinks=True, with_pip=True)
+    for version in (1, 2, 3):
+        real_wheel(machine.folder, "library", version)
+        program = real_wheel(machine.folder, "paxos_rsm", version, f"library>={version}")
+    fitting = with_package(1, "library<3")
+    machine.install("first", fitting, program.with_name("paxos_rsm-2-py3-none-any.whl"))
+
+    # pip must not solve this conflict with the older paxos_rsm, which its index has too.
+    assert "pip cannot" in machine.refuse("first", with_package(2, "library<2"), "--restart")
+    assert "pip cannot" in machine.refuse("first", fitting, "--restart", program)
