@@ -3,12 +3,12 @@
 Such a call would bypass the log: it would be acknowledged, and change only one member until its next restart.
 
 A grpcio server keeps the bound methods that it was given, perhaps before our server starts. So the functions are
-wrapped in their class when an instance is created. As in ``hooks.py``, ``wraps`` keeps the hash of the user's class.
+wrapped in their class when an instance is created. As in ``hooks.py``, that keeps the hash of the user's class.
 """
 
 from collections.abc import Callable
-from functools import singledispatchmethod, wraps
-from inspect import isfunction
+from functools import singledispatchmethod, update_wrapper
+from inspect import getfullargspec, isfunction
 from typing import Any
 from weakref import WeakSet, WeakValueDictionary
 
@@ -47,11 +47,27 @@ def refuse_direct_calls(machine: object) -> None:
 
 
 def _guarded(function: Callable[..., Any], name: str) -> Callable[..., Any]:
-    @wraps(function)
-    def call(*arguments: Any, **options: Any) -> Any:
-        if RUNNING.code is None and arguments and id(arguments[0]) in _in_servers:
+    def check(machine: object) -> None:
+        if id(machine) in _in_servers:
             raise RuntimeError(BYPASSES.format(name))
-        return function(*arguments, **options)
 
-    _guards.add(call)
-    return call
+    def call_usual(self: object, request: Any, context: Any) -> Any:  # a third of the cost of `call_any`
+        if RUNNING.code is None:
+            check(self)
+        return function(self, request, context)
+
+    def call_any(self: object, /, *arguments: Any, **options: Any) -> Any:
+        if RUNNING.code is None:
+            check(self)
+        return function(self, *arguments, **options)
+
+    guard: Callable[..., Any] = call_usual if _has_usual_parameters(function) else call_any
+    _guards.add(guard)
+    return update_wrapper(guard, function)
+
+
+def _has_usual_parameters(function: Callable[..., Any]) -> bool:
+    spec = getfullargspec(function)
+    if spec.varargs or spec.varkw or spec.defaults or spec.kwonlyargs:
+        return False
+    return spec.args == ["self", "request", "context"]
