@@ -4,7 +4,6 @@ Replays and checks run that code far more often than the user has called it. Onl
 output, because methods with ``@not_replicated`` keep running in other threads.
 """
 
-import logging
 import pdb
 import sys
 import threading
@@ -12,30 +11,24 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
-BELOW_EVERY_LEVEL = logging.NOTSET - 1
+from paxos_rsm.util.muted_logs import muted_logs
 
 _muted_threads: set[int] = set()
 
 
 def allow_muting() -> None:
-    """Lets :func:`muted` drop output and log records. Call it before the user's code can keep a stream."""
+    """Lets :func:`muted` drop output. Call it before the user's code can keep a stream."""
     sys.stdout = _MutingStream(sys.stdout)
     sys.stderr = _MutingStream(sys.stderr)
-    make_record = logging.getLogRecordFactory()
-
-    def make_record_for_thread(*arguments: Any, **options: Any) -> logging.LogRecord:
-        record = make_record(*arguments, **options)
-        if _is_muted():
-            record.levelno = BELOW_EVERY_LEVEL  # no handler takes it
-        return record
-
-    logging.setLogRecordFactory(make_record_for_thread)
 
 
 @contextmanager
 def muted() -> Iterator[None]:
-    """Mutes the code that runs in this block. Blocks must not be nested."""
-    with _without_output(), _without_breakpoints(), _without_debugpy():
+    """Mutes the code that runs in this block."""
+    if _is_muted():
+        yield
+        return
+    with _without_output(), muted_logs(), _without_breakpoints(), _without_debugpy():
         yield
 
 

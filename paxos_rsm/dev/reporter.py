@@ -56,6 +56,9 @@ class CallReporter:
             warning = None
         else:
             warning = self._warning_if_changed(call, result)
+        attribute = self._runner.take_written_attribute()
+        if attribute is not None:  # the service has taken the change back, so the checks cannot see it
+            self._checks.warn(QUERY_HAS_CHANGED.format(call.method), f"self.{attribute}")
         details = self._runner.take_traceback()
         details += self._checks.after_call(call.kind, before, warning)
         if call.kind is DevCallKind.TIMEOUTS:

@@ -2,14 +2,16 @@
 
 from bdb import BdbQuit
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any
 
 from paxos_rsm.dev.journal import JournalEntry
+from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.printer import CallPrinter
 from paxos_rsm.dev.terminal import readable
 from paxos_rsm.machines.base import Position, StateMachine, Timeout
 from paxos_rsm.machines.interfaces import interfaces_of
-from paxos_rsm.servicer.machine.dispatch import RAISED
+from paxos_rsm.servicer.machine.execution import RAISED
 from paxos_rsm.servicer.machine.observer import CallObserver, Responses
 from paxos_rsm.servicer.messages.calls import decode_result
 from paxos_rsm.servicer.messages.schema import UserMethod
@@ -29,6 +31,7 @@ class EntryRunner(CallObserver):
         self._timers = interfaces_of(machine).timed
         self._printer = printer
         self._exception: Exception | None = None
+        self._written_attribute: str | None = None
 
     def execute(self, entry: JournalEntry, call: Callable[..., Any]) -> JournalEntry:
         """Returns the entry with its result on this code. ``call(method, *arguments)`` must call the user's method."""
@@ -79,10 +82,21 @@ class EntryRunner(CallObserver):
     def forget_exception(self) -> None:
         self._exception = None
 
+    def take_written_attribute(self) -> str | None:
+        """Returns the attribute whose change has failed the latest query, and forgets it."""
+        attribute, self._written_attribute = self._written_attribute, None
+        return attribute
+
     # ---- what a service calls ------------------------------------------------------------------------------
 
     def note_exception(self, error: Exception) -> None:
         self._exception = error
+
+    def note_writing_query(self, method: UserMethod, attribute: str) -> None:
+        self._written_attribute = attribute
+
+    def repeating(self) -> AbstractContextManager[None]:
+        return muted()
 
     def watch_responses(self, method: UserMethod, request: bytes, responses: Responses) -> Responses:
         return self._printer.print_responses(method, request, responses)

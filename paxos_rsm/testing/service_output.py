@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxos_rsm.servicer.machine.dispatch import log
+from paxos_rsm.servicer.machine import dispatch, query_check, steps, undo
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.servicer.messages.calls import NO_STREAMS
 from paxos_rsm.servicer.messages.schema import schema_of
@@ -20,10 +20,12 @@ def warn_of_unserved(machine: ServiceMachine) -> None:
 
 @contextmanager
 def without_tracebacks() -> Iterator[None]:
-    """Keeps services from logging the exceptions of their methods."""
-    was_disabled = log.disabled
-    log.disabled = True
+    """Keeps services from logging the exceptions of their methods, and their undos."""
+    loggers = [each for each in (dispatch.log, query_check.log, steps.log, undo.log) if not each.disabled]
+    for logger in loggers:
+        logger.disabled = True
     try:
         yield
     finally:
-        log.disabled = was_disabled
+        for logger in loggers:
+            logger.disabled = False

@@ -8,7 +8,7 @@ from typing import Any
 
 from paxos_rsm.servicer.callers.channel import ServiceError, rpc_error
 from paxos_rsm.servicer.machine.context import ContextMisused, MethodEnded
-from paxos_rsm.servicer.machine.dispatch import RAISED
+from paxos_rsm.servicer.machine.execution import RAISED
 from paxos_rsm.servicer.messages.calls import Metadatum, can_send, metadata_of
 from paxos_rsm.servicer.messages.schema import UserMethod, wrong_message
 from paxos_rsm.servicer.unreplicated.context import CallContext, WithoutState

@@ -1,5 +1,6 @@
 """``ServiceTester``, which runs a service in the process of a test.
 
-A stub calls ``channel``. Commands and queries go on to ``instances``, which ``comparison`` checks after each call. A
-method with ``@not_replicated`` runs through ``link``. ``service_tester`` has the public class.
+A stub calls ``channel``. Commands and queries go on to ``instances``, which ``comparison`` checks after each call.
+``mistakes`` finds what no comparison shows. A method with ``@not_replicated`` runs through ``link``. ``service_tester``
+has the public class.
 """
