@@ -6,7 +6,14 @@ from typing import Any
 
 from paxos_rsm.util.printable import printable
 from paxos_rsm.util.states.compare import where_different
-from paxos_rsm.util.states.dumps import DumpChange, DumpChangeKind, PathStep, Several, compare_dumps
+from paxos_rsm.util.states.dumps import (
+    DictEntry,
+    DumpChange,
+    DumpChangeKind,
+    PathStep,
+    Several,
+    compare_dumps,
+)
 
 SHOWN_MAX = 60
 """Maximum characters of a value."""
@@ -31,7 +38,7 @@ def where_dumps_differ(old: bytes, new: bytes) -> str:
 
 
 def _line_of(change: DumpChange) -> str:
-    subject = f"{change.kind.value} {_jq_path(change.path)}"
+    subject = f"{change.kind.value} {_jq_path(change.path)}{_keys_on(change.path)}"
     match change.kind:
         case DumpChangeKind.NOT_JSON:
             return f"different bytes that are not JSON: {_first_different_bytes(change.old, change.new)}"
@@ -59,6 +66,12 @@ def _places(change: DumpChange) -> str:
     return "" if change.places == 1 else f" in {change.places:,} places"
 
 
+def _keys_on(path: Sequence[PathStep]) -> str:
+    """Names the keys that the path has only as indexes."""
+    keys = [_shortened(step.key, SHOWN_MAX) for step in path if isinstance(step, DictEntry)]
+    return f" (key {', '.join(keys)})" if keys else ""
+
+
 def _jq_path(path: Sequence[PathStep]) -> str:
     text = "".join(map(_jq_step, path))
     return text if text.startswith(".") else f".{text}"
@@ -67,6 +80,8 @@ def _jq_path(path: Sequence[PathStep]) -> str:
 def _jq_step(step: PathStep) -> str:
     if isinstance(step, Several):
         return step.value
+    if isinstance(step, DictEntry):
+        return f"[{step.position}]"
     if isinstance(step, int):
         return f"[{step}]"
     key = _shortened(step, KEY_MAX)

@@ -164,3 +164,48 @@ def test_a_changed_type_does_not_hide_among_changed_values():
     assert "in 4 places" in values
     assert ".e.limit" in types
     assert "int to str" in types
+
+
+def pairs(entries, name="dict"):
+    return {"$": name, "value": [list(entry) for entry in entries]}
+
+
+@pytest.mark.parametrize("name", ["dict", "defaultdict", "Counter", "OrderedDict"])
+def test_the_entries_of_a_declared_dict_are_paired_by_key(name):
+    old = pairs([(10, {"n": 0}), (11, {"n": 1}), (12, {"n": 2})], name)
+    new = pairs([(13, {"n": 9}), (12, {"n": 3}), (11, {"n": 1, "m": 0})], name)
+    assert lines(old, new) == [
+        'lost .value[0]: [10, {"n": 0}]',
+        "changed .value[2][1].n (key 12): 2 -> 3",
+        "added .value[1][1].m (key 11): 0",
+        'added .value[0]: [13, {"n": 9}]',
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (pairs([(1, 5)]), {}, ["lost .value[0]: [1, 5]"]),
+        ({"$": "Counter", "value": {}}, pairs([(1, 5)], "Counter"), ["added .value[0]: [1, 5]"]),
+        (pairs([(1, 5)]), {"1": 5}, ['changed .value[0][0]: 1 -> "1" (type changed from int to str)']),
+        (pairs([(1, 5)]), pairs([(1, 5)], "Counter"), ['changed .["$"]: "dict" -> "Counter"']),
+        (
+            pairs([(1, 5), (2, 6)]),
+            pairs([(2, 6), (1, 5)]),
+            ["reordered .value: [[1, 5], [2, 6]] -> [[2, 6], [1, 5]]"],
+        ),
+        (
+            pairs([({"x": 1}, 5), ({"x": 2}, 6)]),
+            pairs([({"x": 2, "y": 0}, 6)]),
+            ['lost .value[0]: [{"x": 1}, 5]', 'added .value[1][0].y (key {"x": 2}): 0'],
+        ),
+    ],
+)
+def test_a_declared_dict_may_change_its_form(old, new, expected):
+    assert lines(old, new) == expected
+
+
+def test_records_of_an_array_are_paired_although_they_gain_a_field():
+    old = [{"cents": cents} for cents in range(10)]
+    new = [{**record, "rating": 0} for record in old[1:]]
+    assert lines(old, new) == ['lost .[0]: {"cents": 0}', "added .[].rating in 9 places, such as 0"]
