@@ -9,8 +9,8 @@ from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import STDIN, is_background_job
 from paxos_rsm.util.printable import printable
 from paxos_rsm.util.states.expressions import evaluate, is_expression
-from paxos_rsm.util.states.outline import Outline, state_of
-from paxos_rsm.util.states.show import lines_of_state, lines_of_value
+from paxos_rsm.util.states.outline import Copy, state_of
+from paxos_rsm.util.states.show import lines_of_state, lines_of_values
 
 POLL_S = 0.05
 """Seconds between two looks at the input."""
@@ -55,7 +55,7 @@ def say_state(machine: object, typed: str = "") -> None:
     typed = typed.strip()
     with muted():
         if is_expression(typed):
-            lines = lines_of_value(typed, _value_or_error(typed, machine))
+            lines = lines_of_values(_value_or_error(typed, machine))
         else:
             lines = lines_of_state(state_of(machine), containing=typed)
 
@@ -69,8 +69,8 @@ def say_state(machine: object, typed: str = "") -> None:
         print(f"{len(lines)} lines. {HINT}")
 
 
-def _value_or_error(expression: str, machine: object) -> Outline:
+def _value_or_error(expression: str, machine: object) -> dict[str, Copy]:
     try:
         return evaluate(expression, machine)
     except Exception as error:
-        return Outline(f"{type(error).__name__}: {error}")
+        return {expression: f"{type(error).__name__}: {error}"}

@@ -15,7 +15,7 @@ from paxos_rsm.inspection.dumps import dump_in
 from paxos_rsm.inspection.trial import load_saved
 from paxos_rsm.util.states.expressions import evaluate, is_expression
 from paxos_rsm.util.states.outline import state_of
-from paxos_rsm.util.states.show import lines_of_state, lines_of_value
+from paxos_rsm.util.states.show import lines_of_state, lines_of_values
 
 TERMINAL_DUMP_BYTES_MAX = 8000
 TERMINAL_LINES_MAX = 200
@@ -51,10 +51,12 @@ def show_attributes(settings: GlobalOptions, source: Path | None, machine_name: 
 def _matching_lines(machine: object, wanted: str) -> list[str]:
     if is_expression(wanted):
         try:
-            value = evaluate(wanted, machine)
+            values = evaluate(wanted, machine)
+        except MemoryError:
+            raise
         except Exception as error:
             raise Failure(f"{wanted} raised {type(error).__name__}: {error}") from None
-        return lines_of_value(wanted, value)
+        return lines_of_values(values)
     lines = lines_of_state(state_of(machine), containing=wanted)
     if not lines:
         raise Failure(

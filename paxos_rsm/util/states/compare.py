@@ -2,24 +2,57 @@
 
 from collections.abc import Iterator
 
-from paxos_rsm.util.states.outline import Outline
+from paxos_rsm.util.states.outline import Copy, Outline, Pointer
 
 SHOWN_MAX = 100
 """Maximum characters of each value in a difference."""
+CONTENT_LEVELS = 8
+"""Levels to which two objects are compared if they are shared in different ways."""
 
 
-def differences(old: Outline | None, new: Outline | None, path: str = "self") -> Iterator[str]:
+def differences(old: Copy | None, new: Copy | None, path: str = "self") -> Iterator[str]:
     """Yields a line such as ``self.counts['bolt']: 5 -> 2`` for each part that differs. None is a missing value.
 
-    Order counts only in sequences.
+    Order counts only in sequences. The changes of a shared object are listed once, and sharing itself is no change.
     """
-    if old is None or new is None or not _have_comparable_parts(old, new):
-        if old != new:
+    return _OutlineComparison().differences(old, new, path)
+
+
+class _OutlineComparison:
+    def __init__(self) -> None:
+        self._hashes: dict[tuple[int, int], int] = {}
+        """The hash of an outline's content, by its ID and the levels that the hash covers."""
+
+    def differences(self, old: Copy | None, new: Copy | None, path: str) -> Iterator[str]:
+        if isinstance(old, Outline) and isinstance(new, Outline) and _kind_of(old) == _kind_of(new):
+            for suffix, old_part, new_part in paired_parts(old, new):
+                if old_part != new_part:
+                    yield from self.differences(old_part, new_part, path + suffix)
+        elif not self._are_alike(old, new):
             old_text, new_text = where_different([_text_of(old), _text_of(new)])
             yield f"{path}: {old_text} -> {new_text}"
-        return
-    for suffix, old_part, new_part in paired_parts(old, new):
-        yield from differences(old_part, new_part, path + suffix)
+
+    def _are_alike(self, old: Copy | None, new: Copy | None) -> bool:
+        if old is None or new is None:
+            return old is new
+        if isinstance(old, Pointer) and isinstance(new, Pointer) and old.path == new.path:
+            return True  # any change is listed at that path
+        if isinstance(old, Pointer) or isinstance(new, Pointer):
+            return self._hash_of(old, CONTENT_LEVELS) == self._hash_of(new, CONTENT_LEVELS)
+        return old == new
+
+    def _hash_of(self, value: Copy, levels: int) -> int:
+        if isinstance(value, Pointer):
+            value = value.target
+        if isinstance(value, str):
+            return hash(value)
+        if levels == 0:
+            return 0
+        key = (id(value), levels)
+        if key not in self._hashes:
+            parts = [(suffix, self._hash_of(part, levels - 1)) for suffix, part in value.parts.items()]
+            self._hashes[key] = hash((_kind_of(value), frozenset(parts)))
+        return self._hashes[key]
 
 
 def first_differences(old: Outline, new: Outline, most: int = 4) -> list[str]:
@@ -30,12 +63,10 @@ def first_differences(old: Outline, new: Outline, most: int = 4) -> list[str]:
     return [*lines[:most], f"and {len(lines) - most} more"]
 
 
-def paired_parts(old: Outline, new: Outline) -> Iterator[tuple[str, Outline | None, Outline | None]]:
+def paired_parts(old: Outline, new: Outline) -> Iterator[tuple[str, Copy | None, Copy | None]]:
     """Yields each suffix with its old and its new part. The suffixes that only ``new`` has come last."""
-    old_parts = old.parts or {}
-    new_parts = new.parts or {}
-    for suffix in {**old_parts, **new_parts}:
-        yield suffix, old_parts.get(suffix), new_parts.get(suffix)
+    for suffix in {**old.parts, **new.parts}:
+        yield suffix, old.parts.get(suffix), new.parts.get(suffix)
 
 
 def where_different(texts: list[str], size: int = SHOWN_MAX) -> list[str]:
@@ -47,14 +78,12 @@ def where_different(texts: list[str], size: int = SHOWN_MAX) -> list[str]:
     return [text if len(text) <= size else f"{text[: size - 1]}…" for text in texts]
 
 
-def _have_comparable_parts(old: Outline, new: Outline) -> bool:
+def _kind_of(value: Outline) -> str:
     """A tuple is comparable with a list, because JSON turns one into the other, which seldom harms."""
-    if old.parts is None or new.parts is None:
-        return False
-    return old.text == new.text or {old.text, new.text} == {"tuple", "list"}
+    return "list" if value.class_name == "tuple" else value.class_name
 
 
-def _text_of(value: Outline | None) -> str:
+def _text_of(value: Copy | None) -> str:
     return "missing" if value is None else str(value)
 
 
