@@ -39,12 +39,14 @@ class BusyBeacon:
         self,
         node: NodeId,
         late_s: Callable[[], float],
+        is_loading: Callable[[], bool],
         channels: Callable[[], Sequence[RpcChannel]],
         options: TransportOptions,
     ) -> None:
-        """The thread calls ``late_s``, which returns how late the event loop is, and ``channels``, one to each peer."""
+        """The thread calls the three functions. ``channels`` returns one to each peer; see Transport for the others."""
         self._request = pb.AliveRequest(incarnation=node).SerializeToString()
         self._late_s = late_s
+        self._is_loading = is_loading
         self._channels = channels
         self._interval_s = options.alive_interval_ms / 1000
         self._stopping = threading.Event()
@@ -72,9 +74,11 @@ class BusyBeacon:
                 log.warning("cannot tell the peers that this server is busy: %s; trying again", error)
 
     def _is_busy(self) -> bool:
-        """Whether the event loop is late because it computes, and does not count as hung yet."""
-        is_late = self._interval_s < self._late_s() < BUSY_MAX_S and not self._stopping.is_set()
-        return is_late and self._has_used_cpu()
+        """Whether the event loop is late because it loads a state, or computes and does not count as hung yet."""
+        late_s = self._late_s()
+        if late_s <= self._interval_s or self._stopping.is_set():
+            return False
+        return self._is_loading() or (late_s < BUSY_MAX_S and self._has_used_cpu())
 
     def _has_used_cpu(self) -> bool:
         """Whether the event loop's thread has used CPU time since the last call. True if that is unknown."""

@@ -102,6 +102,7 @@ def make_peer(hello, members, options=None, listens=True, **more):
         on_peer_alive=peer.alive.append,
         on_peer_down=peer.down.append,
         late_s=lambda: peer.late_s,
+        is_loading=bool,
         on_refused=peer.refused.append,
         on_failed=peer.failed.append,
         options=options or TransportOptions(),

@@ -34,7 +34,7 @@ async def test_an_error_does_not_end_the_keepalives():
         attempts += 1
         raise OSError(24, "Too many open files")
 
-    signs = BusyBeacon(1, lambda: 1.0, channels, OPTIONS)
+    signs = BusyBeacon(1, lambda: 1.0, bool, channels, OPTIONS)
     signs.start()
     await until(lambda: attempts > 1)
     signs.stop()
@@ -58,11 +58,11 @@ async def test_a_server_stops_if_a_keepalive_reveals_a_bug():
 
 @pytest.mark.parametrize(("late_s", "is_busy"), [(0.01, False), (0.03, True), (BUSY_MAX_S + 1, False)])
 def test_an_event_loop_that_is_late_for_too_long_counts_as_hung(late_s, is_busy):
-    assert BusyBeacon(1, lambda: late_s, list, OPTIONS)._is_busy() is is_busy
+    assert BusyBeacon(1, lambda: late_s, bool, list, OPTIONS)._is_busy() is is_busy
 
 
 async def test_an_event_loop_that_waits_for_a_device_counts_as_hung():
-    signs = BusyBeacon(1, lambda: 1.0, list, OPTIONS)
+    signs = BusyBeacon(1, lambda: 1.0, bool, list, OPTIONS)
     device = threading.Event()
 
     def event_loop():

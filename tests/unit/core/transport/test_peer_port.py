@@ -29,6 +29,7 @@ async def called_url():
             peers=[Member(0, 2, "n2", called)],
             listen_urls=[own],
             late_s=None,
+            is_loading=bool,
             durable_record=lambda: 0,
             **dict.fromkeys(callbacks, pytest.fail),
         )
