@@ -37,6 +37,8 @@ def moment_to_record(loop: ReplicaLoop, code: MachineCode | None) -> RecordCode:
 
 async def record_clean_stop(loop: ReplicaLoop, code: MachineCode) -> None:
     """Takes the last snapshot, and records that changed code may start. Continues if its task is cancelled."""
+    with contextlib.suppress(asyncio.CancelledError):
+        await _learn_last_decisions(loop)
     is_covered = None
     while is_covered is None:
         try:
@@ -50,6 +52,19 @@ async def record_clean_stop(loop: ReplicaLoop, code: MachineCode) -> None:
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.wait([writing])
         writing.result()
+
+
+async def _learn_last_decisions(loop: ReplicaLoop) -> None:
+    """Lets a follower learn that its last votes are decided. A raw machine's changed code refuses undecided ones."""
+    replica, node = loop.replica, loop.replica.node
+    if not replica.settings.is_raw or replica.machine.terms is not None:
+        return
+    for _ in range(node.election_ticks):
+        if node.max_slot <= node.decided_through or loop.failed.done():
+            return
+        if node.leader is None or node.leadership is not None:
+            return
+        await asyncio.sleep(replica.settings.tick_ms / 1000)
 
 
 async def record_machine_failure(

@@ -113,7 +113,7 @@ class ProgramSources:
         if name not in sys.modules:
             self.not_imported[name] = module, source
         for imported in imported_names(source, module.package):
-            if not is_within(imported, "__main__"):  # that depends on how the server was started
+            if not imported.startswith(SCRIPT_NAMES):  # the script depends on how the server was started
                 yield imported
 
     def _exported_by(self, name: str) -> Iterator[str]:

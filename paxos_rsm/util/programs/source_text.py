@@ -7,6 +7,7 @@ Parsing whole files would add seconds to the start of a large project, and would
 import ast
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from importlib.util import decode_source
 
 from paxos_rsm.util.programs.format import short_hash
@@ -48,18 +49,26 @@ def _descriptor_in(stub: bytes) -> bytes:
 
 def imported_names(source: bytes, package: str) -> Iterator[str]:
     """Yields the absolute names in all ``import`` statements. ``from a import b`` gives ``a.b``, and a star ``a.*``."""
-    for text in _import_statements(source):
-        match _parse(text):
-            case [ast.Import(aliases)]:
-                yield from (alias.name for alias in aliases)
-            case [ast.ImportFrom(module, aliases, level)]:
-                origin = module.split(".") if module else []
-                if level:
-                    packages = package.split(".") if package else []
-                    if level > len(packages):
-                        continue  # the import fails
-                    origin = packages[: len(packages) - level + 1] + origin
-                yield from (".".join([*origin, alias.name]) for alias in aliases)
+    packages = package.split(".") if package else []
+    for statement in _import_statements(source):
+        level, names = _names_in(statement)
+        if not level:
+            yield from names
+        elif level <= len(packages):  # otherwise the import fails
+            origin = ".".join(packages[: len(packages) - level + 1])
+            yield from (f"{origin}.{name}" for name in names)
+
+
+@lru_cache(maxsize=1024)  # many files have the same statements
+def _names_in(statement: str) -> tuple[int, list[str]]:
+    """Returns the number of leading dots, and the names after them."""
+    match _parse(statement):
+        case [ast.Import(aliases)]:
+            return 0, [alias.name for alias in aliases]
+        case [ast.ImportFrom(module, aliases, level)]:
+            prefix = f"{module}." if module else ""
+            return level, [prefix + alias.name for alias in aliases]
+    return 0, []
 
 
 def _import_statements(source: bytes) -> Iterator[str]:
@@ -70,7 +79,7 @@ def _import_statements(source: bytes) -> Iterator[str]:
     code = re.sub(COMMENT_OR_STRING, " ", text).replace("\\\n", " ")
     for rest in re.finditer(FROM_KEYWORD_ON, code):
         line_start = code.rfind("\n", 0, rest.start()) + 1
-        from_clause = re.split("[;:]", code[line_start : rest.start()])[-1]
+        from_clause = code[line_start : rest.start()].replace(":", ";").rpartition(";")[2]
         yield from_clause.lstrip() + rest[0]
 
 
