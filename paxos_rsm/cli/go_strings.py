@@ -32,8 +32,11 @@ _WORD = re.compile(r'"(?:[^"\\]|\\.)*"|\'[^\']*\'|[^\s"\']\S*|(?P<open>["\'])')
 
 def quote(data: bytes) -> str:
     """Quotes ``data`` like Go's ``%q``: in double quotes, with everything unprintable escaped."""
+    text = data.decode("utf-8", "surrogateescape")
+    if text.isprintable():
+        return '"' + text.replace("\\", r"\\").replace('"', r"\"") + '"'
     parts = []
-    for char in data.decode("utf-8", "surrogateescape"):
+    for char in text:
         code = ord(char)
         if char in _SHORT:
             parts.append(_SHORT[char])

@@ -3,9 +3,8 @@
 Bytes are in base64. A key or value that is text is also added as text: ``"key": "Zm9v", "key_text": "foo"``.
 """
 
-import base64
 import json
-from contextlib import suppress
+from binascii import b2a_base64
 from typing import Any
 
 from google.protobuf.message import Message
@@ -15,7 +14,7 @@ from paxos_rsm._proto import lease_pb2, watch_pb2
 from paxos_rsm.cli.answers.ids import with_hex_ids
 from paxos_rsm.cli.output import Style
 
-ALSO_AS_TEXT = frozenset({"key", "value"})
+ALSO_AS_TEXT = {"key": "key_text", "value": "value_text"}
 
 
 def line(answer: Message, hex_ids: bool = False, style: Style | None = None, /, **more: object) -> bytes:
@@ -23,7 +22,7 @@ def line(answer: Message, hex_ids: bool = False, style: Style | None = None, /, 
     if style is not None:
         _drop_unread_values(shown, style)
     shown = with_hex_ids(shown) if hex_ids else shown
-    return json.dumps(shown, ensure_ascii=False, separators=(",", ":")).encode()
+    return json.dumps(shown, ensure_ascii=False, check_circular=False, separators=(",", ":")).encode()
 
 
 def _drop_unread_values(shown: dict[str, Any], style: Style) -> None:
@@ -62,6 +61,8 @@ def as_json(answer: Message) -> dict[str, Any]:
 
 def plain(message: Message) -> dict[str, Any]:
     """Converts any message, with the names of the wire format. Leaves out zero and empty fields."""
+    if type(message) is pb.KeyValue:
+        return _key_value(message)
     shown: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
@@ -71,14 +72,36 @@ def plain(message: Message) -> dict[str, Any]:
         elif field.message_type is not None:
             if message.HasField(field.name):
                 shown[field.name] = plain(value)
+        elif value and field.name in ALSO_AS_TEXT and isinstance(value, bytes):
+            _add_bytes(shown, field.name, value)
         elif value:
             shown[field.name] = _field_value(value)
-            if field.name in ALSO_AS_TEXT and isinstance(value, bytes):
-                with suppress(UnicodeDecodeError):
-                    shown[f"{field.name}_text"] = value.decode("utf-8")
-        elif field.name == "value" and "create_revision" in shown:  # a deleted key has no value at all
-            shown["value_text"] = ""
     return shown
+
+
+def _key_value(kv: pb.KeyValue) -> dict[str, Any]:
+    """Avoids the descriptors, because a range may have a hundred thousand keys."""
+    shown: dict[str, Any] = {}
+    if key := kv.key:
+        _add_bytes(shown, "key", key)
+    for name in ("create_revision", "mod_revision", "version"):
+        if number := getattr(kv, name):
+            shown[name] = number
+    if value := kv.value:
+        _add_bytes(shown, "value", value)
+    elif "create_revision" in shown:  # a deleted key has no value at all
+        shown["value_text"] = ""
+    if lease := kv.lease:
+        shown["lease"] = lease
+    return shown
+
+
+def _add_bytes(shown: dict[str, Any], name: str, data: bytes) -> None:
+    shown[name] = _base64(data)
+    try:
+        shown[ALSO_AS_TEXT[name]] = data.decode()
+    except UnicodeDecodeError:
+        return
 
 
 def _field_value(value: Any) -> Any:
@@ -95,4 +118,4 @@ def _field_value(value: Any) -> Any:
 
 
 def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode("ascii")
+    return b2a_base64(data, newline=False).decode("ascii")

@@ -64,18 +64,15 @@ def _cell(data: bytes, style: Style) -> str:
 
 def _print_kvs(kvs: Iterable[pb.KeyValue], style: Style) -> None:
     kvs = list(kvs)
-    with_lease = any(kv.lease for kv in kvs)
-    columns = ["key", *["value"] * style.with_value, *REVISIONS, *["lease"] * with_lease]
-    rows = [
-        [
-            _cell(kv.key, style),
-            *[_cell(kv.value, style)] * style.with_value,
-            *map(str, (kv.create_revision, kv.mod_revision, kv.version)),
-            *[f"{kv.lease:x}" if kv.lease else ""] * with_lease,
-        ]
-        for kv in kvs
-    ]
-    print_table(columns, rows, right=REVISIONS)
+    cells = {"key": [_cell(kv.key, style) for kv in kvs]}
+    if style.with_value:
+        cells["value"] = [_cell(kv.value, style) for kv in kvs]
+    cells["create revision"] = [str(kv.create_revision) for kv in kvs]
+    cells["mod revision"] = [str(kv.mod_revision) for kv in kvs]
+    cells["version"] = [str(kv.version) for kv in kvs]
+    if any(kv.lease for kv in kvs):
+        cells["lease"] = [f"{kv.lease:x}" if kv.lease else "" for kv in kvs]
+    print_table(list(cells), zip(*cells.values(), strict=True), right=REVISIONS)
 
 
 def _print_events(events: Iterable[watch_pb2.Event], style: Style) -> None:

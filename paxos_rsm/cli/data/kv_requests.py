@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.cli.connect import connected
+from paxos_rsm.cli.connect import connected, run_for_large_result
 from paxos_rsm.cli.direct import complete_header
 from paxos_rsm.cli.options import GlobalOptions
 
@@ -62,7 +62,7 @@ def run_with_header(settings: GlobalOptions, action: "Callable[[AsyncClient], Aw
             await complete_header(settings, header)  # the server may have been starting
         return answer
 
-    return asyncio.run(main())
+    return run_for_large_result(main())
 
 
 def ask_store(settings: GlobalOptions, kind: "Kind", request: Any) -> Any:
@@ -72,14 +72,18 @@ def ask_store(settings: GlobalOptions, kind: "Kind", request: Any) -> Any:
 def key_value_to_pb(kv: "KeyValue") -> "pb.KeyValue":
     from paxos_rsm._proto import kv_pb2 as pb
 
-    return pb.KeyValue(
-        key=kv.key,
-        value=kv.value,
-        version=kv.version,
-        create_revision=kv.create_revision,
-        mod_revision=kv.mod_revision,
-        lease=kv.lease,
-    )
+    return pb.KeyValue(**_fields_of(kv))
+
+
+def _fields_of(kv: "KeyValue") -> dict[str, Any]:
+    return {
+        "key": kv.key,
+        "value": kv.value,
+        "version": kv.version,
+        "create_revision": kv.create_revision,
+        "mod_revision": kv.mod_revision,
+        "lease": kv.lease,
+    }
 
 
 def put_to_pb(result: "PutResult") -> "pb.PutResponse":
@@ -94,7 +98,7 @@ def range_to_pb(result: "RangeResult") -> "pb.RangeResponse":
 
     return pb.RangeResponse(
         header=pb.ResponseHeader(revision=result.revision),
-        kvs=map(key_value_to_pb, result.kvs),
+        kvs=[_fields_of(kv) for kv in result.kvs],
         more=result.more,
         count=result.count,
     )

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from paxos_rsm.cli.admin.snapshot import SlotMissed
+from paxos_rsm.cli.connect import run_for_large_result
 from paxos_rsm.cli.failures import EXIT_UNDECIDED, EXIT_WARNINGS, describe
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import warn
@@ -50,7 +51,7 @@ def compare_members(settings: GlobalOptions) -> int:
 def _compare_pair(one: str, other: str, timeout_s: float) -> int:
     try:
         with progress(f"fetching the states of {one} and {other}"):
-            one_state, other_state = asyncio.run(fetch_at_one_slot(one, other, timeout_s))
+            one_state, other_state = run_for_large_result(fetch_at_one_slot(one, other, timeout_s))
     except SlotMissed:
         warn(
             f"{one} and {other} were not compared, because they never dumped at one slot. Retry with less load"

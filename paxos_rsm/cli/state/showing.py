@@ -39,6 +39,7 @@ def show_attributes(settings: GlobalOptions, source: Path | None, machine_name: 
     saved = read_state(settings, source, shown_by=machine)
     with running_users_code("loading the state"):
         load_saved(machine, saved)
+    del saved  # the search needs the memory
     with running_users_code("searching the state"):
         lines = _matching_lines(machine, wanted.strip())
 
