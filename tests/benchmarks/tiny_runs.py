@@ -37,6 +37,7 @@ TINY_RUNS = {
     "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
     "state_command": TinyRun("--megabytes 0.05", r"\d+ elections, slowest call \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
+    "tools_at_scale": TinyRun("--earlier . --scale 0.001 --rounds 1", r"json`, 20 keys \| \d.* \| \d"),
     "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),
     "upgrade_pause": TinyRun("--megabytes 0.1 --rounds 1", r"0.1 MB: longest wait \d.*, 0 errors"),
     "wire_servers": TinyRun("--rounds 1 --calls 100", r"grpc.aio +\d", "h2load"),
