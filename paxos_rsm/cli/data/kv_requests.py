@@ -96,9 +96,8 @@ def put_to_pb(result: "PutResult") -> "pb.PutResponse":
 def range_to_pb(result: "RangeResult") -> "pb.RangeResponse":
     from paxos_rsm._proto import kv_pb2 as pb
 
-    return pb.RangeResponse(
-        header=pb.ResponseHeader(revision=result.revision),
-        kvs=[_fields_of(kv) for kv in result.kvs],
-        more=result.more,
-        count=result.count,
-    )
+    header = pb.ResponseHeader(revision=result.revision)
+    answer = pb.RangeResponse(header=header, more=result.more, count=result.count)
+    for kv in result.kvs:
+        answer.kvs.add(**_fields_of(kv))
+    return answer
