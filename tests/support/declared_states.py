@@ -1,6 +1,6 @@
 """Declared states without a server: classes of every kind, random states, and a comparison of two states.
 
-``python -m tests.support.declared_states COUNT`` prints a hash of the dumps of that many random states.
+``python -m tests.support.declared_states COUNT`` prints two hashes of the dumps of that many random states.
 """
 
 import enum
@@ -13,6 +13,8 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from functools import cached_property
 from importlib import import_module
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
+from pathlib import PurePosixPath, PureWindowsPath
 from random import Random
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -85,6 +87,40 @@ def load(cls, data, version=1):
     return service
 
 
+def results_of_run(cls, data):
+    """Loads a dump of version 1, and returns the result of each conversion. Members compare the last one."""
+    results = []
+
+    def run(conversion):
+        results.append(conversion())
+        return results[-1]
+
+    load_state(declared(cls), create(cls), data, 1, run)
+    return results
+
+
+def version(number, annotations, **body):
+    """Returns a service with these attributes, which runs beside no older version."""
+    body |= {"code_version": number, "oldest_compatible_version": number}
+    return type("Service", (Versioned,), {"__annotations__": annotations, **body})
+
+
+def dump_of(annotation, value):
+    """Returns a dump of version 1 with the one attribute ``value``."""
+    return dump(holding(value, version(1, {"value": annotation})))
+
+
+def migrated(data, annotation, change=None):
+    """Loads a dump of version 1 into version 2. ``change`` edits the attribute in place, or returns a new one."""
+
+    def migration(state):
+        result = change(state["value"])
+        return state if result is None else {"value": result}
+
+    body = {} if change is None else {"migrations": {2: migration}}
+    return load(version(2, {"value": annotation}, **body), data).value
+
+
 class Color(enum.Enum):
     RED = 1
     GREEN = 2
@@ -142,8 +178,36 @@ class MigratedHolder(Holder):
     migrations = {2: lambda state: state}  # noqa: RUF012
 
 
-def holding(value):
-    holder = create(Holder)
+TEXT_VALUES = (
+    IPv4Address("192.0.2.7"),
+    IPv4Network("192.0.2.0/28"),
+    IPv6Address("::ffff:192.0.2.7"),
+    IPv6Address("fe80::1%eth0"),
+    IPv6Interface("::ffff:192.0.2.7/120"),
+    IPv6Network("::ffff:192.0.2.0/120"),
+    IPv6Network("2001:db8::/32"),
+    PurePosixPath(),
+    PurePosixPath("//reports/../$é\udc80.csv"),
+    PureWindowsPath("C:/Reports/march.csv"),
+    pydantic.HttpUrl("https://ann@bücher.example:8443/a b?q=$#top"),
+    pydantic.AnyUrl("mailto:ann@example.com"),
+    pydantic.PostgresDsn("postgres://one.example:1,two.example:2/shop"),
+    ZoneInfo("Europe/Berlin"),
+)
+
+
+class TextHolder(Holder):
+    """Can also hold the values that are saved as text."""
+
+    state_classes = tuple(type(each) for each in TEXT_VALUES)
+
+
+class MigratedTextHolder(TextHolder, MigratedHolder):
+    pass
+
+
+def holding(value, cls=Holder):
+    holder = create(cls)
     holder.value = value
     return holder
 
@@ -169,12 +233,14 @@ ZONES = (
 class RandomState:
     """Draws values of every supported class. Any mutable object may appear again, also inside itself."""
 
+    holder_class = Holder
+
     def __init__(self, seed):
         self._rng = Random(seed)
         self._mutables = []
 
     def holder(self):
-        return holding([self.value(4) for _ in range(self._rng.randint(1, 6))])
+        return holding([self.value(4) for _ in range(self._rng.randint(1, 6))], self.holder_class)
 
     def value(self, levels):
         rng = self._rng
@@ -313,6 +379,22 @@ class RandomState:
             self._fill_message(self._noted(crate.crates.add()), levels - 1)
 
 
+class RandomTextState(RandomState):
+    """Also draws the values that are saved as text. The dumps of RandomState are those of release 0.12.0."""
+
+    holder_class = TextHolder
+
+    def scalar(self):
+        if self._rng.random() < 0.5:
+            return self._rng.choice(TEXT_VALUES)
+        return super().scalar()
+
+    def _key(self, levels):
+        if self._rng.random() < 0.3:
+            return self._rng.choice(TEXT_VALUES)
+        return super()._key(levels)
+
+
 def _parts(value):
     """Returns what is not a part, and the parts in their order. It shares no code with the writer."""
     if isinstance(value, float):
@@ -362,12 +444,13 @@ def matched_objects(first, second):
     return pairs
 
 
-def hash_of_dumps(count):
+def hash_of_dumps(count, states):
     digest = hashlib.sha256()
     for seed in range(count):
-        digest.update(dump(RandomState(seed).holder()))
+        digest.update(dump(states(seed).holder()))
     return digest.hexdigest()
 
 
 if __name__ == "__main__":
-    sys.stdout.write(hash_of_dumps(int(sys.argv[1])))
+    for each in (RandomState, RandomTextState):
+        sys.stdout.write(hash_of_dumps(int(sys.argv[1]), each) + "\n")

@@ -57,7 +57,7 @@ DECLARED_STATE = (
     ),
     Mutant(
         name="dump-of-another-shape-loads",
-        at=f"{PACKAGE}.dumps:_current_document",
+        at=f"{PACKAGE}.dumps:_current_state",
         old="raise _shape_refusal(declaration, changes, version)",
         new="pass",
         rule=NOT_SILENT,
@@ -75,7 +75,7 @@ DECLARED_STATE = (
     ),
     Mutant(
         name="default-replaces-a-forgotten-field",
-        at=f"{PACKAGE}.migration:_MigratedWriter.completed_fields",
+        at=f"{PACKAGE}.migration:MigratedWriter.completed_fields",
         old="if name in saved_names:",
         new="if False:",
         rule=NOT_SILENT,

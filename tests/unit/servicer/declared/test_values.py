@@ -2,6 +2,7 @@
 
 import decimal
 import enum
+import gc
 import json
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -173,6 +174,19 @@ def test_the_context_of_decimal_changes_nothing():
 
 def test_a_number_may_have_more_digits_than_python_converts():
     assert restored([10**5000]) == [10**5000]
+
+
+def test_a_dump_leaves_nothing_to_the_garbage_collector():
+    shared = [1]
+    service = holding([Box(shared), Box(shared), Crate(label={"text": "a"})])
+    dump(service)
+    gc.collect()
+    gc.disable()
+    try:
+        dump(service)
+        assert gc.collect() == 0
+    finally:
+        gc.enable()
 
 
 def test_a_long_chain_needs_no_recursion():
