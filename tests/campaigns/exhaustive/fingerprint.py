@@ -61,7 +61,7 @@ FIELDS = {
     "Leading": Fields(
         "ballot _promised_by _governed is_outgrown _first recovery_end _recovered _change _waiting _waiting_bytes "
         "is_paused next_slot in_flight _changed_in _announced",
-        constant="_core _acceptor _decisions make_first defers_bulk",
+        constant="_core _acceptor _decisions make_first defers_bulk holds_frames",
         unused="queued_count acked _proposed_at _decided_at",
     ),
     "Proposal": Fields("entry acks decided", unused="proposed_at sent_at"),
