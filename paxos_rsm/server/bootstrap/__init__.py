@@ -2,4 +2,5 @@
 
 Read ``preparation`` first. ``joining``, ``substitute`` and ``forcing`` handle new, replaced and last members.
 ``machine_loading`` imports the user's classes, and ``machine_code`` notices when they have changed.
+``code_rules`` decides whether changed code may start.
 """

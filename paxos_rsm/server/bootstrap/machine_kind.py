@@ -64,7 +64,7 @@ def check_rescue(directory: DataDirectory, hosting: Hosting) -> None:
         )
     check_start(directory, hosting)
     if is_recorded_raw:
-        MachineCode(directory, directory.files, [hosting.machine]).check_as(recorded)
+        MachineCode(directory, directory.files, [hosting.machine]).check(may_have_moved=True)
 
 
 def record_kind(directory: DataDirectory, kind: MachineKind) -> None:

@@ -13,7 +13,8 @@ from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kinds import RAW_KINDS
-from paxos_rsm.server.bootstrap.code_file import recorded_raw_class
+from paxos_rsm.machines.pausing import CodeHistory, LoggedTerms
+from paxos_rsm.server.bootstrap.code_file import read_record_of_log, recorded_raw_class
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
 from paxos_rsm.server.bootstrap.machine_kind import check_start
 from paxos_rsm.server.kinds import hosting_of
@@ -90,9 +91,16 @@ class StoredLog:
             raise ConfigError(f"the state machine {recorded} wrote this log, but --machine names {name}")
         check_start(self.directory, hosting)
         try:
-            return MachineCode(self.directory, self.directory.files, [machine]).check_as(recorded)
+            return MachineCode(self.directory, self.directory.files, [machine]).check(may_have_moved=True)
         except ConfigError:  # a server would refuse this change
             return False
+
+    def admit(self, terms: LoggedTerms) -> None:
+        """Lets any code of a fitting version execute this log, with the defaults of the release that wrote it."""
+        record = read_record_of_log(self.directory.files, self.directory)
+        is_inherited = record is not None and record.has_inherited_code
+        terms.history = CodeHistory.INHERITED if is_inherited else CodeHistory.UNKNOWN
+        terms.admits_changed_code = True
 
     def backup_head(self, machine: StateMachine, slot: Slot) -> BackupHead:
         """Describes a backup of this cluster. Its lineage lets running clients follow a restore."""

@@ -5,6 +5,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.core.replica.checks.forked_logs import SEE_FORKS
+from paxos_rsm.core.transport.handshake import ALIGN_PROGRAMS
 from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
 from paxos_rsm.server.monitoring.problems.remedies import RENEW, REPAIR_LINKS
@@ -64,6 +65,17 @@ def old_release(too_old: Sequence[pb.ServerOverview]) -> pb.Problem:
         text=f"the release of paxos-rsm on {names} is too old to work with that of the other members",
         remedy="Stop all members, upgrade them, and start them again. Keep their data directories "
         "(docs/operate/upgrades.md#from-an-older-release)",
+    )
+
+
+def other_program(judge: pb.ServerOverview, refused: Sequence[pb.ServerOverview]) -> pb.Problem:
+    """Describes the members of a raw state machine whose code differs from that of ``judge``."""
+    names = listed([server.status.name for server in refused])
+    return pb.Problem(
+        critical=True,
+        text=f"the code on {names} differs from that on {judge.status.name} in {listed(judge.differing_parts)}, "
+        "so they refuse each other",
+        remedy=ALIGN_PROGRAMS,
     )
 
 

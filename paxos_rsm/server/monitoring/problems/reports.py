@@ -49,6 +49,8 @@ def write_quorum(answering: Sequence[pb.ServerOverview]) -> int:
 def latest_refusals(servers: Sequence[pb.ServerOverview]) -> dict[int, pb.RefusedServer]:
     """Returns the latest refusal by member ID, unless a server has accepted that member since."""
     refusals = [refusal for server in servers for refusal in server.refused]
+    # A refusal of other code is mutual, so it says nothing about the refused member alone.
+    refusals = [each for each in refusals if each.cause != pb.RefusedServer.CAUSE_OTHER_PROGRAM]
     oldest_first = sorted(refusals, key=lambda refusal: -refusal.age_ms)
     latest = {refusal.member_id: refusal for refusal in oldest_first}
     for server in servers:
@@ -62,7 +64,7 @@ def _is_outdated(refusal: pb.RefusedServer, server: pb.ServerOverview) -> bool:
     if refusal.cause == pb.RefusedServer.CAUSE_IN_USE:
         # A restarted server is refused for a few seconds, while the streams of its earlier process are still open.
         return bool(server.error) or server.status.boot_count == refusal.boot_count
-    if refusal.cause == pb.RefusedServer.CAUSE_TOO_OLD:
+    if refusal.cause in (pb.RefusedServer.CAUSE_TOO_OLD, pb.RefusedServer.CAUSE_OTHER_PROGRAM):
         return server.status.boot_count > refusal.boot_count  # it may have been upgraded since
     return False
 
@@ -72,3 +74,18 @@ def too_old_servers(servers: Sequence[pb.ServerOverview]) -> list[pb.ServerOverv
     refusals = latest_refusals(servers).values()
     ids = {refusal.member_id for refusal in refusals if refusal.cause == pb.RefusedServer.CAUSE_TOO_OLD}
     return [server for server in servers if server.status.member_id in ids]
+
+
+def servers_with_other_program(
+    judge: pb.ServerOverview, servers: Sequence[pb.ServerOverview]
+) -> list[pb.ServerOverview]:
+    """Returns the reports of the members that ``judge`` refuses because of their code. They refuse it too."""
+    refusals = {each.member_id: each for each in judge.refused}
+    refused = []
+    for server in servers:
+        refusal = refusals.get(server.status.member_id)
+        if refusal is None or refusal.cause != pb.RefusedServer.CAUSE_OTHER_PROGRAM:
+            continue
+        if not _is_outdated(refusal, server):
+            refused.append(server)
+    return refused
