@@ -2,8 +2,9 @@
 
 import pytest
 
+from paxos_rsm.machines.upgrade import FORMAT, TermsName
 from paxos_rsm.servicer.machine.receipts import REUSED, Receipts
-from paxos_rsm.servicer.machine.terms import FORMAT, terms_of
+from paxos_rsm.servicer.machine.terms import terms_of
 from paxos_rsm.servicer.messages.calls import decode_call, encode_call
 from paxos_rsm.servicer.messages.schema import schema_of
 from tests.support.till import ADD, Till
@@ -14,7 +15,8 @@ ACME, GLOBEX, REGION = ("tenant", "acme"), ("tenant", "globex"), ("region", "eu"
 
 def attempt(receipts, metadata, result, format_number=FORMAT, request=b"request"):
     call = decode_call(encode_call(ADD, request, metadata))
-    return receipts.once(call, request, 1, terms_of(Till, schema_of(Till), format_number), lambda: result)
+    terms = terms_of(Till, schema_of(Till), TermsName(1, format=format_number))
+    return receipts.once(call, request, 1, terms, lambda: result)
 
 
 @pytest.mark.parametrize(
