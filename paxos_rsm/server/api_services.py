@@ -100,6 +100,7 @@ def build_services(parts: ServerParts) -> ApiServices:
     )
     replica.watch_leader(health_service.set_serving)
     replica.watch_install(health_service.set_installing)
+    replica.watch_repair(health_service.set_repairing)
 
     admin = AdminService(replica, hosting, config, parts.identity, identities)
     admin.method_paths = port.method_paths if port else []

@@ -31,9 +31,12 @@ class Differences:
     def add_status(self, status: StatusResponse) -> None:
         if (states := self._replica.states) is not None:
             status.not_compared = _as_text(states.excuse)
+            status.digest_is_slow = states.is_slow
             status.differs_from.extend(self._names())
             if states.differing:
-                status.results_differ, status.difference = states.results_differ, self._where()
+                status.results_differ = states.results_differ
+            if states.suspect_slots:  # it outlasts the finding, to explain the stand-by of another member
+                status.difference = self._where()
 
     def _names(self) -> list[str]:
         states, configuration = self._replica.states, self._replica.status().configuration

@@ -1,9 +1,9 @@
 """gRPC's health service, for load balancers and orchestrators.
 
-A server is SERVING while there is a leader and its state is neither missing nor being replaced. After a start it also
-needs a successful linearizable read, so that a rolling restart can wait for it. This is the status of the whole server
-(""), of each service and of ``readiness``. ``liveness`` is SERVING until the server stops, because killing a server
-that waits for its state or for a leader does not help.
+A server is SERVING while there is a leader and its state is neither missing, being replaced nor in repair. After a
+start it also needs a successful linearizable read, so that a rolling restart can wait for it. This is the status of the
+whole server (""), of each service and of ``readiness``. ``liveness`` is SERVING until the server stops, because killing
+a server that waits for its state or for a leader does not help.
 """
 
 import asyncio
@@ -40,6 +40,7 @@ class HealthService:
         self._services = frozenset(["", READINESS, LIVENESS, *services])
         self._serving = False
         self._state_is_here = True
+        self._is_repairing = False
         self._is_behind = True
         """Whether :meth:`catch_up` has yet to succeed."""
         self._stopping = False
@@ -52,6 +53,10 @@ class HealthService:
 
     def set_installing(self, installing: bool) -> None:
         self._state_is_here = not installing
+        self._wake_watchers()
+
+    def set_repairing(self, repairing: bool) -> None:
+        self._is_repairing = repairing
         self._wake_watchers()
 
     async def catch_up(self, read: Callable[[], Awaitable[None]]) -> None:
@@ -84,7 +89,7 @@ class HealthService:
             return SERVICE_UNKNOWN
         if self._stopping:
             return NOT_SERVING
-        is_ready = self._serving and self._state_is_here and not self._is_behind
+        is_ready = self._serving and self._state_is_here and not (self._is_behind or self._is_repairing)
         return SERVING if is_ready or service == LIVENESS else NOT_SERVING
 
     async def Check(self, request: pb.HealthCheckRequest, _call: ServerCall) -> pb.HealthCheckResponse:

@@ -69,6 +69,11 @@ class WaitingQueries:
         self._is_observable = interfaces.observable is not None
         replica.watch_applied(self._applied)
         replica.watch_install(self._installing)
+        replica.watch_repair(self._repairing)
+
+    def _repairing(self, begins: bool) -> None:
+        if begins:
+            self._loop.call_soon(self._end_all)
 
     def _installing(self, begins: bool) -> None:
         self._is_restoring = begins

@@ -42,7 +42,6 @@ from paxos_rsm.api.sessions.session_frames import FrameIntake, SessionFrames
 from paxos_rsm.api.sessions.session_outbox import SessionOutbox
 from paxos_rsm.api.sessions.session_reads import SessionRead, SessionReads
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX
-from paxos_rsm.core.replica.handle import BLOCKED
 from paxos_rsm.errors import (
     InvalidArgument,
     PaxosRsmError,
@@ -109,6 +108,7 @@ class SessionService:
         )
         self.identities.watch(self._rights_changed)
         replica.watch_install(self._end_streams_if_blocked)
+        replica.watch_repair(self._end_streams_if_blocked)
 
     def knows(self, incarnation: int) -> bool:
         """Whether an incarnation is or was a member of this cluster. Accepts 0, which older clients send."""
@@ -168,13 +168,13 @@ class SessionService:
         call.on_message, call.on_end = stream.received, stream.all_received
         call.on_drained, call.on_waiting = stream.outbox.write, self.schedule_keepalives
         if self.replica.is_blocked:
-            stream.end(Unavailable(BLOCKED))
+            stream.end(Unavailable(self.replica.refusal))
 
-    def _end_streams_if_blocked(self, _is_installing: bool) -> None:
+    def _end_streams_if_blocked(self, _begins: bool) -> None:
         """Sends the clients to other members, where their sessions continue."""
         if self.replica.is_blocked:
             for stream in self.streams:
-                stream.end(Unavailable(BLOCKED))
+                stream.end(Unavailable(self.replica.refusal))
 
     def schedule_keepalives(self) -> None:
         """Starts to send keepalives to the clients whose messages wait, for as long as any do."""

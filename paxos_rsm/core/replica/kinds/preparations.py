@@ -2,6 +2,7 @@
 
 from paxos_rsm.core.paxos.messages import Prepared
 from paxos_rsm.core.paxos.types import NodeId, Slot
+from paxos_rsm.core.replica.checks.comparison import EQUAL, Difference, StateVerdict, difference_among
 from paxos_rsm.machines.pausing import LoggedTerms
 from paxos_rsm.machines.upgrade import Members
 
@@ -54,3 +55,17 @@ class Preparations:
         own = self._terms.standing.conversion
         reports = self.comparable(members, applied_slot)
         return {peer: report for peer, report in reports.items() if report.conversion != own}
+
+    def difference_of_sources(self, members: Members, applied_slot: Slot) -> Difference:
+        """Names the peers whose conversions differ because their old states did. A copy of one state ends that."""
+        differing = self.differing(members, applied_slot)
+        if not differing:
+            return EQUAL
+        sources = dict.fromkeys(
+            [self._me, *self.comparable(members, applied_slot)], self._terms.conversion_source
+        )
+        sources |= {peer: report.source for peer, report in differing.items()}
+        result = difference_among(self._me, sources, members.voters, 0)
+        if result.verdict is StateVerdict.UNDECIDED and not members.voters <= sources.keys():
+            return EQUAL  # the voters that are not prepared yet may complete a majority
+        return result

@@ -33,7 +33,7 @@ def test_different_digests_are_one_note_that_names_the_odd_member_first():
     (note,) = notes(servers)
     assert (note.alert, named(note)) == ("PaxosStatesDiffer", ["n3", "n1", "n2"])
     assert "slots 3 to 9" in note.text
-    assert "restore" in note.remedy
+    assert "by themselves" in note.remedy
     assert not problems_of(servers)
 
 
