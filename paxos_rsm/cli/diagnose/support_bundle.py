@@ -38,6 +38,7 @@ PACKAGES = (
     "protobuf",
     "hpack",
     "sortedcontainers",
+    "time-machine",
     "prometheus-client",
     "h11",
     "wsproto",

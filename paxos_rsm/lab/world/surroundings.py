@@ -12,6 +12,8 @@ sockets that are passed to the event loop             simulated (sockets.py)
 subprocesses, ``os.fork``, grpcio's channels          refused
 ====================================================  ==========================================================
 
+The commands of a service get their logged times and random values, as in production.
+
 The names are replaced permanently in every module that has imported them, and where they are default arguments of the
 module's functions and methods. That affects nothing else, because each seed has its own operating-system process.
 """
@@ -39,6 +41,7 @@ from paxos_rsm.lab.engine.loop import CURRENT
 from paxos_rsm.lab.engine.machine import EPOCH_S
 from paxos_rsm.lab.world.not_simulated import NotSimulated
 from paxos_rsm.lab.world.sockets import SimulatedSocket, WorldLoop
+from paxos_rsm.servicer.machine.sources import step_values
 from paxos_rsm.util.os import resources
 from paxos_rsm.util.os.heap import return_free_memory
 from paxos_rsm.util.os.memory_limit import memory_limit_bytes
@@ -116,6 +119,8 @@ def _with_defaults(module: ModuleType, _size: int) -> list[FunctionType]:
 
 def patch_surroundings(loop: WorldLoop, rng: random.Random, sites: PatchSites) -> None:
     """Replaces clocks, randomness, sockets and threads for the rest of this operating-system process."""
+    import time_machine  # noqa: F401 (a service needs it, and cannot import it while the clocks are replaced)
+
     SimulatedSocket.network = loop.network
     loop.certificates.install()
     keep_real_datetime_in_msgspec()
@@ -152,6 +157,9 @@ def _clocks(loop: WorldLoop) -> list[tuple[Any, Any]]:
     """Returns each real clock function or date class, paired with its simulated replacement."""
 
     def wall() -> float:
+        logged = step_values()
+        if logged is not None:
+            return logged.time_ns() / 1e9
         process = CURRENT.get()
         return EPOCH_S + loop.now if process is None else process.machine.wall(loop.now)
 
@@ -163,12 +171,16 @@ def _clocks(loop: WorldLoop) -> list[tuple[Any, Any]]:
     def in_ns(clock: Callable[[], float]) -> Callable[[], int]:
         return lambda: int(clock() * 1e9)
 
+    def wall_ns() -> int:
+        logged = step_values()
+        return int(wall() * 1e9) if logged is None else logged.time_ns()
+
     def by_id(clock: int) -> float:
         return wall() if clock == time.CLOCK_REALTIME else loop.time()
 
     return [
         (time.time, wall),
-        (time.time_ns, in_ns(wall)),
+        (time.time_ns, wall_ns),
         (time.monotonic, loop.time),
         (time.monotonic_ns, in_ns(loop.time)),
         (time.perf_counter, loop.time),
@@ -188,7 +200,10 @@ def _seed_generators(rng: random.Random) -> None:
     seed = random.Random.seed
 
     def seeded(self: random.Random, a: Any = None, version: int = 2) -> None:
-        seed(self, rng.getrandbits(64) if a is None else a, version)
+        if a is None:
+            logged = step_values()
+            a = rng.getrandbits(64) if logged is None else logged.seed_for_new_generator()
+        seed(self, a, version)
 
     random.Random.seed = seeded  # type: ignore[method-assign]
     random.seed(rng.getrandbits(64))
@@ -198,7 +213,8 @@ def _randomness(rng: random.Random) -> list[tuple[Any, Any]]:
     """Returns pairs of a source of randomness and its replacement, which draws from the seed."""
 
     def urandom(size: int) -> bytes:
-        return rng.randbytes(size)
+        logged = step_values()
+        return rng.randbytes(size) if logged is None else logged.urandom(size)
 
     # SystemRandom, and so `secrets`, looks up this name at each call.
     pairs = [

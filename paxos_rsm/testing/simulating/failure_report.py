@@ -32,20 +32,19 @@ OMITTED_PHRASES = (" hears n", " on disk", " written")
 """A report omits trace lines with these phrases, which are about messages and disks."""
 
 _UNORDERED = (
-    "the code is not deterministic: sort protobuf's maps and all sets, serialize with deterministic=True, and take "
-    "IDs and random numbers from paxos_rsm.logged"
+    "the code is not deterministic: sort protobuf's maps and all sets, and serialize with deterministic=True"
 )
 SERVICE_ADVICE = {
     "apply raised": "check the request, and call context.abort before any change: a failed call is not undone",
     "query raised": "answer an invalid request with context.abort",
     "snapshot raised": "dump must accept every state. Serialize messages first, and do not use vars(self)",
-    "not deterministic": "a command may use only its request and the service's own state. Take the time and IDs from "
-    "paxos_rsm.logged, but never in __init__ or load. A query or a stream must not change the state, so move any "
+    "not deterministic": "a command may use only its request and the service's own state. Read the clock and draw IDs "
+    "in commands, and never in __init__ or load. A query or a stream must not change the state, so move any "
     "change into a command (docs/build/port-a-servicer.md)",
     "a restored machine is another": "dump and load lose something. JSON turns integer keys into strings, and an "
     "object with two references into two objects. ServiceTester names the attribute",
-    "depends on the clock": "the code is not deterministic: take the time from paxos_rsm.logged, or from self.time_ms, "
-    "but never in __init__ or load. Two commands can get the same time, so an ID needs a counter",
+    "depends on the clock": "the code is not deterministic: store time.time() instead of a monotonic clock, and "
+    "only in a command, never in __init__ or load",
     "depends on PYTHONHASHSEED": _UNORDERED,
     "depends on the process": _UNORDERED,
 }

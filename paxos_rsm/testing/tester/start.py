@@ -1,5 +1,6 @@
 """Turns the arguments of ServiceTester into the state with which its instances begin."""
 
+import os
 import time
 from collections.abc import Sequence
 from os import PathLike
@@ -7,6 +8,7 @@ from os import PathLike
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.inspection.saved_state import read_backup_at
 from paxos_rsm.inspection.trial import check_same_class
+from paxos_rsm.machines.seeds import SEED_BYTES
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.servicer.machine.snapshots import snapshot_of_dump, split_snapshot
 from paxos_rsm.util.structs import record
@@ -15,6 +17,7 @@ from paxos_rsm.util.structs import record
 @record
 class TesterStart:
     time_ms: int
+    seed: bytes
     snapshot: Sequence[bytes] | None = None
     """None leaves the instances as their class creates them."""
 
@@ -31,13 +34,14 @@ class StartArguments:
     def start_of(self, machine: ServiceMachine) -> TesterStart:
         """Raises ConfigError, and for a backup also SnapshotDamaged and OSError."""
         self._check()
+        seed = os.urandom(SEED_BYTES) if self.time_ms is None else bytes(SEED_BYTES)
         if self.backup is not None:
-            return self._start_from_backup(machine, self.backup)
+            return self._start_from_backup(machine, self.backup, seed)
         time_ms = int(time.time() * 1000 if self.time_ms is None else self.time_ms)
         if self.dump is None:
-            return TesterStart(time_ms)
+            return TesterStart(time_ms, seed)
         version = self.dump_version or machine.code_version
-        return TesterStart(time_ms, snapshot_of_dump(self.dump, version, time_ms))
+        return TesterStart(time_ms, seed, snapshot_of_dump(self.dump, version, time_ms, seed))
 
     def _check(self) -> None:
         if self.dump is not None and self.backup is not None:
@@ -51,7 +55,9 @@ class StartArguments:
         if self.backup is not None and not isinstance(self.backup, str | PathLike):
             raise ConfigError(f"backup must be the path of a file, not {type(self.backup).__name__}")
 
-    def _start_from_backup(self, machine: ServiceMachine, path: str | PathLike[str]) -> TesterStart:
+    def _start_from_backup(
+        self, machine: ServiceMachine, path: str | PathLike[str], seed: bytes
+    ) -> TesterStart:
         saved = read_backup_at(path)
         check_same_class(machine, saved)
         head, _ = split_snapshot(saved.slices)
@@ -60,4 +66,4 @@ class StartArguments:
             raise ConfigError(
                 f"time_ms is before the backup's time, {head.time_ms}. The logged time never decreases"
             )
-        return TesterStart(time_ms, saved.slices)
+        return TesterStart(time_ms, seed, saved.slices)

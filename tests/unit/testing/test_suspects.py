@@ -80,7 +80,7 @@ class Raising(Till):
 
 class RaisingAndTimed(Raising):
     def stamp(self):
-        return time.time_ns()
+        return time.monotonic_ns()
 
 
 class RaisingAndCounting(Raising):
