@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxos_rsm.objects.state.containers import MISSING
-from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.journal import Journal, Note
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
 
@@ -23,18 +23,26 @@ def command_without_direct_writes(run: Callable[..., bytes]) -> Callable[..., by
         try:
             answer = run(replicated, data)
         finally:
-            changed = _differing(journal.definition.shapes, before, state)
+            changed = []  # every command pays for this, and a call or a comprehension would cost more
+            for name in journal.definition.shapes:
+                if state.get(name, MISSING) is not before.get(name, MISSING):
+                    changed.append(name)  # noqa: PERF401
             if changed:  # the oldest change is undone last, so this also undoes direct writes
                 journal.changes.insert(first_change, (state.update, (before,)))
         if changed:
-            noted = {note.key: note.value for note in notes[first_note:] if note.target is state}
-            if lost := _differing(changed, before | noted, state):
-                problem = f"{type(replicated).__name__}.{lost[0]}: a write through __dict__ is not stored"
-                raise safe_to_log(TypeError(f"{problem}. Assign the attribute, or use setattr"))
+            _refuse_unnoted(replicated, changed, notes[first_note:])
         return answer
 
     return run_command
 
 
-def _differing(names: Iterable[str], expected: dict[str, Any], state: dict[str, Any]) -> list[str]:
-    return [name for name in names if state.get(name, MISSING) is not expected.get(name, MISSING)]
+def _refuse_unnoted(replicated: Any, changed: Iterable[str], notes: Iterable[Note]) -> None:
+    state = vars(replicated)
+    noted = {}
+    for note in notes:
+        if note.target is state:
+            noted[note.key] = note.value
+    for name in changed:
+        if name not in noted or noted[name] is not state.get(name, MISSING):
+            problem = f"{type(replicated).__name__}.{name}: a write through __dict__ is not stored"
+            raise safe_to_log(TypeError(f"{problem}. Assign the attribute, or use setattr"))
