@@ -21,7 +21,7 @@ PACKAGES = (
     *("python3-venv", "prometheus", "curl"),
 )
 ADDRESSES = {"db1": f"{SUBNET}.1", "db2": f"{SUBNET}.2", "db3": f"{SUBNET}.3", "admin": f"{SUBNET}.9"}
-TYPING_S_MAX = 600
+TYPING_S_MAX = 900
 """Seconds after which typed commands count as hung, as an ``until`` loop of the manual can."""
 BOOT_S_MAX = 180
 

@@ -46,9 +46,20 @@ QUERY = "promtool query instant http://127.0.0.1:9090"
 DATA = "/var/lib/paxos-rsm"
 DISK = "mkdir /data; mount -t tmpfs tmpfs /data; mkdir -p /data/paxos/lost+found"
 """Another file system, whose folder for the server looks like the root of a new disk."""
-PAUSING_VERSION = {CLASS: f"{CLASS}    code_version = oldest_compatible_version = 2\n"}
+PAUSING_VERSION = {CLASS: f"{CLASS}    code_version = 2\n"}
+SLOW_MIGRATION = """
+import time
+
+def migrate(state):
+    time.sleep(30)  # a conversion runs it twice
+    state["cents"]["migrated"] = 7
+    return state
+
+"""
+SHORT_WATCHDOG = "[Service]\nWatchdogSec=20s\n"
+"""Lets a conversion of a minute stand for one that outlasts the unit's watchdog."""
 STEADY_CALLER = """
-import grpc, pathlib, sys, time, bank_pb2, bank_pb2_grpc
+import grpc, os, pathlib, sys, time, uuid, bank_pb2, bank_pb2_grpc
 from paxos_rsm.grpcio import FailoverChannel
 
 files = "certs/ca.crt", "callers/ann.key", "callers/ann.crt"
@@ -56,9 +67,19 @@ credentials = grpc.ssl_channel_credentials(*(pathlib.Path("paxos", each).read_by
 options = [("grpc.max_reconnect_backoff_ms", 2000)]
 channels = [grpc.secure_channel(address, credentials, options) for address in sys.argv[1:]]
 bank = bank_pb2_grpc.BankStub(FailoverChannel(channels))
+
+def deposit():
+    key = [("idempotency-key", uuid.uuid4().hex)]
+    while True:
+        try:
+            return bank.Deposit(bank_pb2.DepositRequest(name="steady", cents=1), timeout=300, metadata=key)
+        except grpc.RpcError as error:
+            if error.code() != grpc.StatusCode.UNAVAILABLE or "REPEATS" not in os.environ:
+                raise
+
 while not pathlib.Path("enough").exists():
     began = time.monotonic()
-    account = bank.Deposit(bank_pb2.DepositRequest(name="steady", cents=1), timeout=300)
+    account = deposit()
     print(account.cents, time.monotonic() - began, flush=True)
     time.sleep(0.1)
 """
@@ -82,14 +103,27 @@ class Admin(Operator):
         self.wait_until_well()
         self.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
 
+    def build_bank(self, project, version, edits):
+        """Builds the bank's wheel in the new folder ``project``, and copies it to the admin machine."""
+        declared, make_wheel, *_ = (each.text for each in blocks(SERVICE_PAGE))
+        release(project, edits)
+        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
+        subprocess.run(
+            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
+        )
+        shutil.copy(*project.glob("*.whl"), self.home)
+
     @contextmanager
-    def steady_caller(self):
+    def steady_caller(self, *, repeats=False):
         """Calls the bank throughout the block, and checks that each call ran once.
 
-        Yields a list, which has the seconds of each call after the block.
+        Yields a list, which has the seconds of each call after the block. With ``repeats``, a call outlasts the retries
+        of its channel.
         """
         (self.home / "caller.py").write_text(STEADY_CALLER)
         python = "PYTHONPATH=$(ls bank-1.0-*.whl) /opt/paxos-rsm/bin/python"
+        if repeats:
+            python = f"REPEATS=1 {python}"
         addresses = " ".join(f"{ADDRESSES[name]}:2382" for name in SERVERS)
         waits_s = []
         with ThreadPoolExecutor() as pool:
@@ -256,25 +290,16 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
 
 
 def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admin, tmp_path, tell):
-    def build_bank(version, edits):
-        project = tmp_path / version
-        release(project, edits)
-        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
-        subprocess.run(
-            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
-        )
-        shutil.copy(*project.glob("*.whl"), admin.home)
-
     def power_cycle(host):
         host.power_off()
         host.power_on()
         host.wait_until_booted()
 
     build(ROOT, admin.home / "dist")
-    declared, make_wheel, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    _, _, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
     deposit = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
     printing = {deposit: f"{deposit}        print(request.name)\n"}
-    build_bank("1.0", printing)
+    admin.build_bank(tmp_path / "first", "1.0", printing)
     db3 = admin.hosts["db3"]
     admin.type(f"SERVERS=db3\n{blocks(PAGE, '## A data disk')[0].text}")
     for step in steps:
@@ -288,8 +313,14 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
     admin.wait_for("ssh db1 journalctl -o cat -p info..info -t paxos-rsm", "<0>one\n<0>two\n")
     assert admin.type("ssh db1 journalctl -q -p crit -t paxos-rsm") == ""
 
+    # No server stops for code that cannot be imported by the service's account.
+    before = admin.units("MainPID")
+    admin.build_bank(tmp_path / "broken", "1.1", {CLASS: f"open('/etc/shadow')\n{CLASS}"})
+    assert "PermissionError" in admin.type(roll_out, 1)
+    assert admin.units("MainPID") == before
+
     # A new version pauses the service, and no call fails.
-    build_bank("1.1", {**printing, **PAUSING_VERSION})
+    admin.build_bank(tmp_path / "second", "1.1", {**printing, **PAUSING_VERSION})
     assert "no differences" in admin.type(try_out)
     programs = "for host in $SERVERS; do ssh $host 'stat -c %i /opt/paxos-rsm*'; done"
     inodes_before = admin.type(programs).split()
@@ -328,3 +359,31 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
     db3.path("/etc/systemd/system/paxos-rsm.service.d/override.conf").write_text(override)
     db3.type("systemctl daemon-reload; systemctl restart paxos-rsm")
     admin.wait_until_well()
+
+
+def test_an_upgrade_with_a_conversion_of_a_minute_finishes_under_load(admin, tmp_path, tell):
+    build(ROOT, admin.home / "dist")
+    _, _, *steps, call, _, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    admin.build_bank(tmp_path / "first", "1.0", {})
+    migrating = f"{SLOW_MIGRATION}{CLASS}    code_version = 2\n    migrations = {{2: migrate}}\n"
+    admin.build_bank(tmp_path / "second", "1.1", {CLASS: migrating})
+    for name in SERVERS:
+        overrides = admin.hosts[name].path("/etc/systemd/system/paxos-rsm.service.d")
+        overrides.mkdir()
+        (overrides / "override.conf").write_text(SHORT_WATCHDOG)
+    for step in (*steps, call):
+        admin.type(step)
+    assert admin.units("WatchdogUSec") == ["20s"] * 3
+
+    with admin.steady_caller(repeats=True) as waits_s:
+        began = time.monotonic()
+        admin.type(roll_out)
+        admin.wait_for(f"{QUERY} 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
+        took_s = time.monotonic() - began
+    tell(
+        f"an upgrade with a conversion of 60 s took {took_s:.0f} s, and the longest call waited {max(waits_s):.0f} s"
+    )
+    assert admin.units("NRestarts") == ["0"] * 3
+    assert admin.units("WatchdogUSec") == ["20s"] * 3
+    migrated = admin.type("""paxos-rsm call Bank GetAccount '{"name": "migrated"}'""")
+    assert json.loads(migrated)["cents"] == "7"
