@@ -53,6 +53,17 @@ class ApiServer:
             trust_env=False,
         )
         self._process = None
+        self.kubeconfig = folder / "kubeconfig"
+        """Gives other programs the same rights."""
+        settings = {
+            "clusters": [
+                {"name": "test", "cluster": {"server": self._url, "certificate-authority": "ca.crt"}}
+            ],
+            "users": [{"name": "test", "user": {"token": token}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        self.kubeconfig.write_text(json.dumps(settings))
 
     def start(self, endpoints):
         """Starts the server, or restarts it, with the store at these endpoints. Waits until it is ready."""

@@ -17,11 +17,13 @@ import yaml
 from paxos_rsm.config import OPTIONS, load_config
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.server.systemd import BLOCKED_STOP_S
 from paxos_rsm.settings.open_ports import refuse_open_ports
 from tests.integration.command_line import command, environment
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.containerfiles import instructions
 from tests.integration.deployment.namespaces import Network
+from tests.integration.services.bank import release
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.forms import long_only
 
@@ -40,6 +42,8 @@ class Containers:
     def __init__(self, directory):
         self.variables = {}
         """The environment of Compose itself."""
+        self.image_variables = {"PYTHONPATH": str(ROOT)}
+        """What a new container gets from the user's image."""
         self._directory = directory
         self._holder = PortHolder()
         self._ports = {
@@ -66,7 +70,7 @@ class Containers:
             )
             for key, text in given.items()
         }
-        settings |= {"PAXOS_RSM_DATA_DIR": str(self._volumes[name]), "PYTHONPATH": str(ROOT)}
+        settings |= {"PAXOS_RSM_DATA_DIR": str(self._volumes[name]), **self.image_variables}
         program = {"paxos-rsm": command(), "python3": [sys.executable]}[words[0]]
         arguments = [*self._enter(name), *program, *(self._here(name, word) for word in words[1:])]
         return {"args": arguments, "env": environment() | settings}
@@ -92,9 +96,11 @@ class Containers:
         """``docker compose exec``"""
         return subprocess.check_output(**self._in(name, line.split()), text=True)
 
-    def stop(self, name):
-        self._processes[name].terminate()
-        assert self._processes[name].wait(TIMEOUT_S) == 0
+    def stop(self, *names):
+        for name in names:
+            self._processes[name].terminate()
+        for name in names:
+            assert self._processes[name].wait(TIMEOUT_S) == 0
 
     def lose_volume(self, name):
         self._volumes[name] = self._directory / f"new-{name}"
@@ -147,6 +153,41 @@ def play(containers):
 def test_the_services_form_a_cluster_and_replace_a_lost_volume(tmp_path):
     with closing(Containers(tmp_path)) as containers:
         play(containers)
+
+
+def test_changed_code_is_deployed_to_one_server_at_a_time_and_to_all_at_once(tmp_path):
+    def build_image(factor):
+        edits = {"[request.name] += request.cents": f"[request.name] += {factor} * request.cents"}
+        containers.image_variables = release(tmp_path / str(factor), edits) | {
+            "PAXOS_RSM_MACHINE": "bank:Bank"
+        }
+
+    def deposit():
+        answer = containers.run("n1", 'paxos-rsm call Bank Deposit {"cents":1} --command-timeout 1m')
+        return int(json.loads(answer)["cents"])
+
+    with closing(Containers(tmp_path)) as containers:
+        build_image(1)
+        containers.up(*SERVICES)
+        assert deposit() == 1
+
+        build_image(10)
+        for name in SERVICES:
+            containers.stop(name)
+            containers.up(name)
+        assert deposit() == 11
+
+        build_image(100)
+        containers.stop(*SERVICES)
+        containers.up(*SERVICES)
+        assert deposit() == 111
+
+
+def test_the_file_leaves_time_for_a_clean_stop_and_for_a_migration():
+    for service in SERVICES.values():
+        assert service["stop_grace_period"] == f"{BLOCKED_STOP_S // 60}m"
+        assert service["healthcheck"]["start_period"] == "1h"
+    assert "--start-period=1h" in IMAGE["HEALTHCHECK"]
 
 
 @long_only

@@ -6,120 +6,24 @@ hosts and ports are those of the manifest.
 """
 
 import os
-import re
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 from contextlib import closing
 
 import pytest
 import yaml
-from click.testing import CliRunner
 
-from paxos_rsm.cli.app import cli
 from paxos_rsm.config import OPTIONS
-from paxos_rsm.lab.local.cluster import LocalServer, server_command
+from paxos_rsm.lab.local.cluster import server_command
 from paxos_rsm.lab.local.errors import FaultUnavailable
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.server.systemd import BLOCKED_STOP_S
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.namespaces import Network
-from tests.integration.waiting import TIMEOUT_S, eventually
-from tests.support.certificates import HOSTS, Authority
+from tests.integration.deployment.pods import MANIFEST, Pods
+from tests.integration.waiting import TIMEOUT_S
 from tests.support.forms import long_only
 
 pytestmark = pytest.mark.manual
-
-MANIFEST = ROOT / "deploy" / "kubernetes" / "paxos.yaml"
-PORTS = (2379, 2380, 2381)
-
-
-class Pods:
-    """The pods paxos-0 to paxos-3, not running yet."""
-
-    def __init__(self, directory):
-        found = list(yaml.safe_load_all(MANIFEST.read_text()))
-        (self.settings,) = (each["data"] for each in found if each["kind"] == "ConfigMap")
-        (stateful_set,) = (each["spec"] for each in found if each["kind"] == "StatefulSet")
-        pod = stateful_set["template"]["spec"]
-        (self.container,) = pod["containers"]
-        self.user = pod["securityContext"]["runAsUser"]
-        self.names = [f"paxos-{number}" for number in range(stateful_set["replicas"] + 1)]
-        self._directory = directory
-        hosts = "paxos-client", *(f"{name}.paxos" for name in self.names)
-        self._authority = Authority(directory / "tls")
-        self._tls = self._authority.server(hosts=(*HOSTS, *hosts))
-        self._holder = PortHolder()
-        self._ports = {name: dict(zip(PORTS, self._holder.take(3), strict=True)) for name in self.names}
-        self._servers = {name: self._server(name) for name in self.names}
-
-    def __getitem__(self, name):
-        return self._servers[name]
-
-    def _server(self, name, command=None):
-        at = self._ports[name]
-        server = LocalServer(
-            name, at[2379], at[2380], self._directory, command=command, flags=(), environment={}
-        )
-        server.flags = []  # the manifest has all settings
-        return server
-
-    def environment(self, name):
-        """Returns what the container gets at its next start."""
-        given = {each["name"]: each.get("value", name) for each in self.container["env"]}
-        files = {"/tls/tls.crt": self._tls.cert_file, "/tls/tls.key": self._tls.key_file}
-        files |= {"/tls/ca.crt": self._authority.file}
-        files |= {"/var/lib/paxos-rsm": self[name].data_dir}
-        values = {
-            key: value.replace("$(PAXOS_RSM_NAME)", name) for key, value in (self.settings | given).items()
-        }
-        return {key: str(files.get(value, self._here(name, value))) for key, value in values.items()}
-
-    def _here(self, name, value):
-        """Replaces the addresses of pods by those of this machine."""
-        return re.sub(
-            r"(paxos-\d)\.paxos:(\d+)",
-            lambda at: f"127.0.0.1:{self._ports[at[1]][int(at[2])]}",
-            value.replace("0.0.0.0", f"{name}.paxos"),
-        )
-
-    def peer_url(self, name):
-        return self._here(name, f"https://{name}.paxos:2380")
-
-    def start(self, *names):
-        """Starts pods at the same time, and waits until all are ready."""
-        for name in names:
-            self.create(name)
-        for name in names:
-            eventually(lambda name=name: self._is_ready(name), f"readiness of {name}")
-
-    def create(self, name):
-        others = {key: value for key, value in os.environ.items() if not key.startswith("PAXOS_RSM_")}
-        self[name].environment = others | {"PYTHONPATH": str(ROOT)} | self.environment(name)
-        self[name].start()
-
-    def _is_ready(self, name):
-        self[name].raise_if_ended()
-        probe = self.container["readinessProbe"]["httpGet"]
-        return self._answers(self._here(name, f"http://{name}.paxos:{probe['port']}{probe['path']}"))
-
-    def _answers(self, url):
-        try:
-            with urllib.request.urlopen(url, timeout=TIMEOUT_S):
-                return True
-        except (urllib.error.URLError, ConnectionError):
-            return False
-
-    def run(self, name, line):
-        """Runs ``kubectl exec NAME -- paxos-rsm LINE``. Returns the output."""
-        done = CliRunner().invoke(cli, line.split(), env=self.environment(name), prog_name="paxos-rsm")
-        assert done.exit_code == 0, done.stderr
-        return done.stdout
-
-    def close(self):
-        for server in self._servers.values():
-            server.close()
-        self._holder.close()
 
 
 PROGRAM = """
@@ -262,3 +166,16 @@ def test_the_probes_that_a_rollout_waits_for_do_not_prolong_a_pause():
     )
     assert (startup["periodSeconds"], readiness["periodSeconds"]) == (1, 1)
     assert startup["httpGet"]["path"] == liveness["httpGet"]["path"] == "/livez"
+
+
+def test_kubernetes_itself_neither_replaces_a_pod_nor_cuts_a_migration_or_a_stop_short():
+    """tests/kubernetes/test_rollout.py shows what would happen otherwise."""
+    [members] = [
+        each["spec"] for each in yaml.safe_load_all(MANIFEST.read_text()) if each["kind"] == "StatefulSet"
+    ]
+    pod = members["template"]["spec"]
+    [container] = pod["containers"]
+    assert members["updateStrategy"]["type"] == "OnDelete"
+    assert pod["terminationGracePeriodSeconds"] >= BLOCKED_STOP_S
+    for probe in (container["startupProbe"], container["livenessProbe"]):
+        assert probe["periodSeconds"] * probe["failureThreshold"] >= 3600
