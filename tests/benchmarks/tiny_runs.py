@@ -35,6 +35,7 @@ TINY_RUNS = {
         "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
     ),
     "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
+    "state_at_scale": TinyRun("--earlier . --records 100 --rounds 1", r"snapshot \| \d.* \| \d"),
     "state_command": TinyRun("--megabytes 0.05", r"\d+ elections, slowest call \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
     "tools_at_scale": TinyRun("--earlier . --scale 0.001 --rounds 1", r"json`, 20 keys \| \d.* \| \d"),

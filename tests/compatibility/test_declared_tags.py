@@ -13,6 +13,8 @@ from tests.compatibility.declared.version_1 import Museum
 
 ROOT = FOLDER.parents[1]
 UNTAGGED = {"NoneType", "bool", "str"}
+LATER_KINDS = ROOT / "tests/unit/servicer/declared/golden/texts.json"
+"""The museum never changes, so this file pins the kind that was added after it."""
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +63,11 @@ def test_it_has_every_reserved_key(dump):
     assert dump.keys() == documented("| Key | Content |", 0)
 
 
-def test_it_has_an_instance_of_every_kind_of_class(dump):
+def kinds_in(dump):
     tags = {node.get("$") for node in tagged_nodes(dump["state"])}
-    kinds = {fields["$"] for name, fields in dump["shape"].items() if name in tags}
-    assert kinds == documented("| Kind | Entries |", 0)
+    return {fields["$"] for name, fields in dump["shape"].items() if name in tags}
+
+
+def test_it_has_an_instance_of_every_kind_of_class(dump):
+    later = json.loads(LATER_KINDS.read_bytes().decode(errors="surrogatepass"))
+    assert kinds_in(dump) | kinds_in(later) == documented("| Kind | Entries |", 0)

@@ -19,6 +19,7 @@ import pytest
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.servicer.state.declared.built_in import BUILT_IN
 from tests.support.declared_states import (
+    TEXT_VALUES,
     UNKNOWN_FIELD,
     Box,
     Color,
@@ -30,6 +31,7 @@ from tests.support.declared_states import (
     Pair,
     Right,
     Stamp,
+    TextHolder,
     Versioned,
     create,
     dump,
@@ -132,6 +134,12 @@ def test_a_state_is_written_as_in_its_golden_file(state):
 def test_a_golden_file_loads(state):
     loaded = load(Holder, (GOLDEN / f"{state.__name__}.json").read_bytes())
     matched_objects(loaded.value, state())
+
+
+def test_text_values_are_written_and_read_as_in_their_golden_file():
+    golden = (GOLDEN / "texts.json").read_bytes()
+    assert dump(holding(TEXT_VALUES, TextHolder)) == golden
+    matched_objects(load(TextHolder, golden).value, TEXT_VALUES)
 
 
 def test_the_golden_files_have_every_tag_and_mark():
