@@ -39,6 +39,7 @@ PACKAGES = (
     "hpack",
     "sortedcontainers",
     "time-machine",
+    "tzdata",
     "prometheus-client",
     "h11",
     "wsproto",

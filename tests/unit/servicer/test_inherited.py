@@ -13,6 +13,7 @@ from google.protobuf.struct_pb2 import Struct
 
 from paxos_rsm.grpcio import ServiceChannel
 from paxos_rsm.server.app import Server
+from paxos_rsm.testing import ServiceTester
 from paxos_rsm.util.logging import Formatter
 from tests.stage import simulated, staged
 from tests.support.till import GET, Entry, Till, add, call_of, noticed, raising, stubs
@@ -22,11 +23,6 @@ CURRENCY = contextvars.ContextVar("currency", default="none")
 
 def observed():
     return str(Decimal(1) / 3), CURRENCY.get()
-
-
-def change_context(context):
-    decimal.getcontext().prec = 2
-    CURRENCY.set("USD")
 
 
 @simulated
@@ -49,10 +45,20 @@ async def test_a_turn_has_the_context_of_the_start_whoever_requests_it(monkeypat
     assert seen == [("0.3333", "EUR")]
 
 
-def test_a_query_leaves_no_context_to_a_command():
+def test_a_call_leaves_no_context_to_later_ones():
     before = observed()
-    noticed(Till(change_context)).query(call_of(GET))
-    assert observed() == before
+    seen = []
+
+    def observe_and_change(context):
+        seen.append(observed())
+        decimal.getcontext().prec = 2
+        CURRENCY.set("USD")
+
+    till = ServiceTester(lambda: Till(observe_and_change), compare=False)
+    stub = stubs.TillStub(till.channel())
+    for method in (stub.Get, stub.Add, stub.Add):
+        method(Entry())
+    assert seen == [before] * 3
 
 
 def test_any_packs_a_map_in_one_order():

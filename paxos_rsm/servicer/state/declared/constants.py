@@ -11,7 +11,13 @@ from paxos_rsm.servicer.state.declared.annotations import annotations_of
 from paxos_rsm.servicer.state.declared.built_in import SCALAR_WRITERS
 from paxos_rsm.servicer.state.declared.classes import StateClasses
 from paxos_rsm.servicer.state.declared.problems import GUIDE
-from paxos_rsm.servicer.state.declared.records import RecordClass, class_attributes
+from paxos_rsm.servicer.state.declared.records import (
+    EnumClass,
+    MessageClass,
+    RecordClass,
+    TextClass,
+    class_attributes,
+)
 
 _CONTAINERS = (dict, list, set, deque, bytearray)
 
@@ -28,6 +34,8 @@ def refuse_empty_constants(owner: str, attributes: Mapping[str, Any]) -> None:
 
 def constants_of(record: RecordClass) -> dict[str, Any]:
     """Returns the class attributes of a class inside the state that are in upper case, or annotated as ClassVar."""
+    if isinstance(record, EnumClass | MessageClass | TextClass):
+        return {}
     class_variables = annotations_of(record.cls).keys() - record.field_names
     attributes = class_attributes(record.cls)
     return {name: each for name, each in attributes.items() if name.isupper() or name in class_variables}
