@@ -38,6 +38,7 @@ from tests.campaigns.programs.object_events import events
 from tests.campaigns.programs.object_leases import object_leases
 from tests.campaigns.programs.object_time import object_time
 from tests.campaigns.programs.overload import overload
+from tests.campaigns.programs.repairs import repairs
 from tests.campaigns.programs.rollout import rollout
 from tests.campaigns.programs.runners import intervals, leaders, partitions
 from tests.campaigns.programs.seats import seats
@@ -58,7 +59,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal, declared_journal, rollout, disasters),
+        *(barriers, groups, updates, views, journal, declared_journal, rollout, repairs, disasters),
         *(
             examples.cashier,
             examples.worker,

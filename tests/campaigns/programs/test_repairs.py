@@ -1,0 +1,24 @@
+"""The program ``repairs`` reaches its situations."""
+
+import pytest
+
+from paxos_rsm.lab.engine.runner import results
+from tests.campaigns.worlds import planned
+
+SITUATIONS = {
+    *("equal clocks and draws under faults", "differences under faults"),
+    *("an outvoted leader", "a repair without a majority"),
+    *("a difference in values", "a difference in results"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(0)  # the simulator ends a program that hangs
+def test_a_few_seeds_reach_every_situation():
+    missing = set(SITUATIONS)
+    for run, result in results(*planned(["repairs"], range(1, 31), work_s=8, traced=True), jobs=1):
+        assert result.failure is None, f"paxos-rsm sim {run.options}\n{result.failure}"
+        missing -= {line.partition(" reached ")[2].strip() for line in result.trace}
+        if not missing:
+            break
+    assert not missing
