@@ -49,19 +49,20 @@ class Differences:
 
     async def run(self) -> None:
         """Logs each finding, its end, and an excuse. It reads the suspect slots before the log is compacted."""
-        excuse = names = ""
+        excuse = ""
+        names: list[str] = []
         while (states := self._replica.states) is not None:
             await asyncio.sleep(POLL_S)
             if states.excuse and not excuse:
                 log.warning("this member does not compare its whole state: %s", _as_text(states.excuse))
             excuse = states.excuse
-            before, names, slots = names, ", ".join(self._names()), states.suspect_slots
+            before, names, slots = names, self._names(), states.suspect_slots
             if names and slots != self._slots:
-                before, self._slots, self._calls = "", slots, await self._calls_in(slots)
-            if names and names != before:
+                before, self._slots, self._calls = [], slots, await self._calls_in(slots)
+            if not set(names) <= set(before):
                 log.warning(
                     "the state of this member differs from that of %s. %s. Run `paxos-rsm doctor`",
-                    *(names, self._where()),
+                    *(", ".join(names), self._where()),
                 )
             elif before and not names:
                 log.info("the state of this member no longer differs from that of any other")
