@@ -41,6 +41,7 @@ def test_from_an_ordinary_servicer_to_a_cluster(tmp_path):
         assert reader.run(RUFF)[1].splitlines()[:-1] == banned.splitlines()
         code, printed = reader.run("python -m pytest test_booking.py")
         assert code == 1
+        assert "ALREADY_EXISTS" in printed
         for line in failure.splitlines():
             assert line.removesuffix("...").strip() in printed
 
