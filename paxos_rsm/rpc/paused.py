@@ -11,7 +11,7 @@ RESEND_S = 0.1
 """Seconds after which a client repeats such a command."""
 LAST_ATTEMPT_S = 0.25
 """Minimum seconds left for that. With less, the result could come too late, and the outcome would be unknown."""
-PAUSED = "this call waits until every member runs the new code_version, or is removed"
+PAUSED = "this call waits until every member runs the new code, or is removed"
 
 
 class ServicePaused(Unavailable):

@@ -2,5 +2,5 @@
 
 ``command`` has the options, and chooses between ``showing`` and ``comparing``. ``sources`` reads a backup, a directory
 or the cluster, and ``members`` fetches from running servers. ``users_code`` runs the user's class, which happens only
-in this process. ``caveats`` says what a comparison cannot show.
+in this process.
 """

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import click
 
+from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.cli.admin.snapshot import SlotMissed
 from paxos_rsm.cli.connect import run_for_large_result
 from paxos_rsm.cli.failures import EXIT_UNDECIDED, EXIT_WARNINGS, describe
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import warn
-from paxos_rsm.cli.state.caveats import TriedCode, mention_pending_migration, mention_unraised_version
 from paxos_rsm.cli.state.members import answering_statuses, fetch_at_one_slot, followers_first
 from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.cli.state.sources import read_state
@@ -44,7 +44,7 @@ def compare_members(settings: GlobalOptions) -> int:
     first, *others = asyncio.run(followers_first(settings))
     statuses = answering_statuses(settings)
     exit_code = max(_compare_pair(first, other, settings.command_timeout_s) for other in others)
-    mention_pending_migration(statuses)
+    _mention_pending_migration(statuses)
     return exit_code
 
 
@@ -70,6 +70,15 @@ def _expect_equal(one: bytes, other: bytes) -> int:
     return EXIT_WARNINGS if changes else 0
 
 
+def _mention_pending_migration(statuses: Sequence[StatusResponse]) -> None:
+    if any(each.awaits_own_version for each in statuses):
+        click.echo(
+            "Note: the new code has not begun, so this compares the state from before the migration. To see the "
+            "result of a member's migration, run `paxos-rsm state --diff --machine` with that member's code",
+            err=True,
+        )
+
+
 # ---- a state and its upgrade -----------------------------------------------------------------------------
 
 
@@ -82,14 +91,9 @@ def compare_with_upgrade(settings: GlobalOptions, source: Path | None, machine_n
     machine = new_machine(machine_name)
     with running_users_code("loading the new dump"):
         load_saved(machine, upgraded)
-    code = TriedCode.of(machine)
     del machine  # the comparison needs the memory
 
-    old_dump = dump_in(saved.slices)
-    exit_code = _compare_upgraded(old_dump.data, dump_in(upgraded.slices).data)
-    statuses = answering_statuses(settings) if source is None else []
-    mention_unraised_version(code, old_dump.cluster_version, statuses)
-    return exit_code
+    return _compare_upgraded(dump_in(saved.slices).data, dump_in(upgraded.slices).data)
 
 
 def _compare_upgraded(old_dump: bytes, new_dump: bytes) -> int:

@@ -54,7 +54,7 @@ def terms(stage):
 
 
 def obstacle(stage):
-    return stage.loop.replica.policy.obstacle
+    return str(stage.loop.replica.policy.obstacle)
 
 
 async def roll(members, cls):
@@ -105,7 +105,7 @@ async def test_no_terms_begin_while_only_one_member_has_their_state():
         await members.deploy(0, Double)
         await members.reach(PREPARED, PREPARED, BLOCKED)
         await asyncio.sleep(10)
-        assert (terms(members[0]).serial, "n3 must still fetch" in obstacle(members[0])) == (0, True)
+        assert (terms(members[0]).serial, "Wait until n3" in obstacle(members[0])) == (0, True)
         del members[2].loop.replica.transfer.want
         await members.reach(SERVING, SERVING, SERVING)
         assert await call(members[2], ADD, 1) == 8
