@@ -13,12 +13,12 @@ from paxos_rsm.machines.upgrade import (
     MemberCode,
     Members,
     Offer,
-    Phase,
+    PauseStep,
+    ServicePhase,
     Standing,
-    Step,
     Switch,
     TermsName,
-    Work,
+    WorkEntry,
     counts,
     first_terms,
     next_step,
@@ -62,18 +62,18 @@ def test_code_fits_its_own_program_and_the_versions_that_it_promises(code, terms
 @pytest.mark.parametrize(
     ("phase", "current", "offered", "lowest_version", "does_count"),
     [
-        (Phase.STARTING, TermsName(), TERMS, 0, True),
-        (Phase.SERVING, TERMS, NEW_TERMS, 1, False),
-        (Phase.PAUSED, TERMS, NEW_TERMS, 1, True),
-        (Phase.PREPARED, TERMS, NEW_TERMS, 1, True),
-        (Phase.PAUSED, NEW_TERMS, NEW_TERMS, 1, False),
-        (Phase.PAUSED, NEW_TERMS, TERMS, 1, False),
-        (Phase.PAUSED, NEW_TERMS, TERMS._replace(serial=2), 1, True),
-        (Phase.PAUSED, TERMS, NEW_TERMS._replace(serial=2), 1, False),
-        (Phase.SERVING, OF_0_12, NEW_TERMS, 1, True),
-        (Phase.SERVING, TERMS, TermsName(2, 0, FORMAT, b"gate"), 2, True),
-        (Phase.SERVING, TERMS, TermsName(2, 0, FORMAT, b"gate"), 1, False),
-        (Phase.SERVING, TERMS, TermsName(2, format=2), 2, False),
+        (ServicePhase.STARTING, TermsName(), TERMS, 0, True),
+        (ServicePhase.SERVING, TERMS, NEW_TERMS, 1, False),
+        (ServicePhase.PAUSED, TERMS, NEW_TERMS, 1, True),
+        (ServicePhase.PREPARED, TERMS, NEW_TERMS, 1, True),
+        (ServicePhase.PAUSED, NEW_TERMS, NEW_TERMS, 1, False),
+        (ServicePhase.PAUSED, NEW_TERMS, TERMS, 1, False),
+        (ServicePhase.PAUSED, NEW_TERMS, TERMS._replace(serial=2), 1, True),
+        (ServicePhase.PAUSED, TERMS, NEW_TERMS._replace(serial=2), 1, False),
+        (ServicePhase.SERVING, OF_0_12, NEW_TERMS, 1, True),
+        (ServicePhase.SERVING, TERMS, TermsName(2, 0, FORMAT, b"gate"), 2, True),
+        (ServicePhase.SERVING, TERMS, TermsName(2, 0, FORMAT, b"gate"), 1, False),
+        (ServicePhase.SERVING, TERMS, TermsName(2, format=2), 2, False),
     ],
 )
 def test_another_program_begins_only_in_a_pause_and_in_order(
@@ -82,10 +82,12 @@ def test_another_program_begins_only_in_a_pause_and_in_order(
     assert counts(Offer(offered, lowest_version), Standing(phase, current), cluster_version=1) is does_count
 
 
-@pytest.mark.parametrize(("conversion", "phase"), [(b"same", Phase.SERVING), (b"other", Phase.BLOCKED)])
+@pytest.mark.parametrize(
+    ("conversion", "phase"), [(b"same", ServicePhase.SERVING), (b"other", ServicePhase.BLOCKED)]
+)
 def test_new_terms_block_a_member_that_has_converted_the_state_differently(conversion, phase):
     offer = Offer(NEW_TERMS._replace(conversion=b"same"), 1)
-    assert standing_after(Standing(Phase.PREPARED, TERMS, conversion), offer, NEW, 1).phase is phase
+    assert standing_after(Standing(ServicePhase.PREPARED, TERMS, conversion), offer, NEW, 1).phase is phase
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -97,16 +99,16 @@ def test_in_any_log_all_members_have_the_same_terms_and_only_one_program_works(s
     for _ in range(400):
         current = next(iter(standings.values())).terms
         switch = Switch(rng.choice([Event.PAUSE, Event.RESUME]), rng.choice([current, rng.choice(names)]))
-        entry = rng.choice([Work(), switch, Offer(rng.choice(names), 1)])
+        entry = rng.choice([WorkEntry(), switch, Offer(rng.choice(names), 1)])
         standings = {code: standing_after(each, entry, code, 1) for code, each in standings.items()}
-        following = [each for each in standings.values() if each.phase is not Phase.BLOCKED]
+        following = [each for each in standings.values() if each.phase is not ServicePhase.BLOCKED]
         [(terms, is_paused)] = {(each.terms, each.phase in PAUSES) for each in following}
-        if entry == Work() and terms.version and not is_paused:
-            [worker] = [code for code, each in standings.items() if each.phase is not Phase.BLOCKED]
+        if entry == WorkEntry() and terms.version and not is_paused:
+            [worker] = [code for code, each in standings.items() if each.phase is not ServicePhase.BLOCKED]
             assert worker.program == terms.program
             workers.add(worker)
         for code, each in standings.items():
-            if each.phase is Phase.BLOCKED:
+            if each.phase is ServicePhase.BLOCKED:
                 standings[code] = standing_of_snapshot(terms, code, is_paused=is_paused)
     assert workers
 
@@ -130,41 +132,41 @@ def test_the_first_terms_name_no_program_beside_the_previous_release():
     ],
 )
 def test_terms_are_offered_only_if_all_members_could_follow_them(current, others, newest_format, offered):
-    assert next_terms(Standing(Phase.PAUSED, current), NEW, others, newest_format) == offered
+    assert next_terms(Standing(ServicePhase.PAUSED, current), NEW, others, newest_format) == offered
 
 
 @pytest.mark.parametrize(
     ("letters", "is_paused", "may_pause", "step"),
     [
         ("ooo", False, True, None),
-        ("oon", False, True, Step.PAUSE),
-        ("non", False, True, Step.PAUSE),
-        ("ooon", False, True, Step.PAUSE),
-        ("nnn", False, False, Step.PAUSE),
+        ("oon", False, True, PauseStep.PAUSE),
+        ("non", False, True, PauseStep.PAUSE),
+        ("ooon", False, True, PauseStep.PAUSE),
+        ("nnn", False, False, PauseStep.PAUSE),
         ("oon", False, False, None),
         ("o-n", False, True, None),
         ("oon-", False, True, None),
-        ("noo", False, False, Step.HAND_OVER),
+        ("noo", False, False, PauseStep.HAND_OVER),
         ("nn-", False, True, None),
         ("o-n", True, True, None),
-        ("oo-", True, True, Step.RESUME),
-        ("oon", True, False, Step.RESUME),
-        ("nno", True, False, Step.RESUME),
+        ("oo-", True, True, PauseStep.RESUME),
+        ("oon", True, False, PauseStep.RESUME),
+        ("nno", True, False, PauseStep.RESUME),
         ("nn-", True, False, None),
         ("nnno", True, False, None),
         # New members that disagree get no pause.
         ("onN", False, True, None),
-        ("onN", True, True, Step.RESUME),
+        ("onN", True, True, PauseStep.RESUME),
         # A stop gets one if the others could not go on.
         ("oos", False, True, None),
-        ("oss", False, False, Step.PAUSE),
-        ("os-", False, False, Step.PAUSE),
-        ("snn", False, False, Step.PAUSE),
-        ("oS-", False, False, Step.PAUSE),
+        ("oss", False, False, PauseStep.PAUSE),
+        ("os-", False, False, PauseStep.PAUSE),
+        ("snn", False, False, PauseStep.PAUSE),
+        ("oS-", False, False, PauseStep.PAUSE),
         ("ooos", False, True, None),
         ("oss", True, True, None),
         ("o--", True, True, None),
-        ("oos", True, True, Step.RESUME),
+        ("oos", True, True, PauseStep.RESUME),
     ],
 )
 def test_the_step_of_the_first_member_as_the_leader(letters, is_paused, may_pause, step):
@@ -173,7 +175,7 @@ def test_the_step_of_the_first_member_as_the_leader(letters, is_paused, may_paus
 
 @pytest.mark.parametrize(
     ("letters", "is_paused", "step"),
-    [("nnn", True, Step.BEGIN), ("nnn", False, Step.PAUSE), ("nSS", True, None)],
+    [("nnn", True, PauseStep.BEGIN), ("nnn", False, PauseStep.PAUSE), ("nSS", True, None)],
 )
 def test_new_terms_begin_even_without_time_but_only_in_a_pause_and_not_in_a_stop(letters, is_paused, step):
     assert next_step(members(letters), 0, is_paused=is_paused, may_pause=False, can_begin=True) is step
@@ -184,8 +186,8 @@ def test_the_protocol_page_quotes_the_table():
     table = page[page.index("| Phase | `WORK`") :].partition("\n\n")[0]
     header, _, *rows = [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in table.splitlines()]
     quoted = {
-        Phase[phase]: {
-            Event[event]: Phase[cell] for event, cell in zip(header[1:], cells, strict=True) if cell
+        ServicePhase[phase]: {
+            Event[event]: ServicePhase[cell] for event, cell in zip(header[1:], cells, strict=True) if cell
         }
         for phase, *cells in rows
     }

@@ -8,14 +8,19 @@ import pytest
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.machines.upgrade import FORMAT, Phase
+from paxos_rsm.machines.upgrade import FORMAT, ServicePhase
 from tests.stage import simulated, until
 from tests.support.rollouts import call, phase, running
 from tests.support.till import ADD, GET, Entry, Till, stubs
 
 pytestmark = [simulated, pytest.mark.slow]
 
-SERVING, PAUSED, PREPARED, BLOCKED = Phase.SERVING, Phase.PAUSED, Phase.PREPARED, Phase.BLOCKED
+SERVING, PAUSED, PREPARED, BLOCKED = (
+    ServicePhase.SERVING,
+    ServicePhase.PAUSED,
+    ServicePhase.PREPARED,
+    ServicePhase.BLOCKED,
+)
 HOST = {"bonus": 100}
 """What the migration of Bonus reads."""
 

@@ -3,7 +3,15 @@
 import pytest
 
 from paxos_rsm.core.replica.kinds.pause_clock import PauseClock
-from tests.unit.machines.test_upgrade import members
+from paxos_rsm.machines.upgrade import MemberCode, Members, TermsName
+
+CODES = {"o": MemberCode(1, 1), "n": MemberCode(2, 2), "N": MemberCode(3, 3)}
+"""Old code, and two kinds of new code. A member with `-` is down."""
+
+
+def members(letters):
+    codes = {node: CODES[letter] for node, letter in enumerate(letters) if letter != "-"}
+    return Members(codes, {0, 1, 2}, {0, 1, 2}, stopping=set(), quorum=2, terms=TermsName(1))
 
 
 @pytest.mark.parametrize(
