@@ -8,10 +8,10 @@ import pytest
 
 from examples.sqlite import sql
 from paxos_rsm.servicer.messages.calls import encode_call
-from tests.integration.command_line import ask, restore
+from tests.integration.command_line import ask
 from tests.integration.comparisons import check_no_finding, gauges, get, wait_for_comparison
 from tests.integration.services import bank
-from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.integration.waiting import TIMEOUT_S, eventually, status_now
 from tests.manual import blocks
 from tests.support.forms import short_or_long
 
@@ -20,10 +20,13 @@ WITH_LOCAL_FEE = {
     "import grpc\n": "import os\nimport grpc\n",
     DEPOSIT: f'{DEPOSIT}        self.cents["fees"] += int(os.environ.get("FEE", "1"))\n',
 }
+WITH_MANY_ACCOUNTS = {
+    DEPOSIT: f"{WITH_LOCAL_FEE[DEPOSIT]}        self.cents.update(dict.fromkeys(map(str, range(30_000)), 0))\n",
+}
 
 
-def test_a_difference_is_shown_everywhere_until_a_backup_is_restored(new_cluster, tmp_path):
-    environment = bank.release(tmp_path / "code", WITH_LOCAL_FEE)
+def test_a_difference_in_an_own_dump_is_only_reported(new_cluster, tmp_path):
+    environment = bank.release(tmp_path / "code", bank.OWN_DUMP | WITH_LOCAL_FEE)
     cluster = new_cluster(machine="bank:Bank", environment=environment)
     kept, _, odd = cluster
     odd.environment["FEE"] = "2"
@@ -45,19 +48,22 @@ def test_a_difference_is_shown_everywhere_until_a_backup_is_restored(new_cluster
     assert [get(each, "/readyz") for each in cluster] == ["ok\n"] * 3
     assert [bank.balance(each, "fees") for each in cluster] == [3, 3, 6]
 
-    # The remedy of the runbook.
-    backup = tmp_path / "keep.db"
-    assert ask(cluster, "snapshot", "save", str(backup), "--endpoints", str(kept.endpoint)).returncode == 0
-    cluster.terminate()
-    del odd.environment["FEE"]
-    for server in cluster:
-        server.wipe()
-        server.log_path.unlink()
-        restore(cluster, server, backup)
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux hashes in a child")
+def test_a_declared_state_is_repaired_however_long_its_hash_takes(new_cluster, tmp_path):
+    environment = bank.release(tmp_path / "code", WITH_LOCAL_FEE | WITH_MANY_ACCOUNTS)
+    cluster = new_cluster(machine="bank:Bank", environment=environment | {"PAXOS_RSM_COMPARE_STATES_MS": "1"})
+    kept, _, odd = cluster
+    odd.environment["FEE"] = "2"
     cluster.start(timeout_s=TIMEOUT_S)
-    wait_for_comparison(cluster, lambda: bank.deposit(odd))
-    check_no_finding(cluster)
-    assert [bank.balance(each, "fees") for each in cluster] == [5, 5, 5]
+    bank.deposit(kept)
+    eventually(lambda: status_now(odd).stand_by_ms and "installed a snapshot" in odd.log(), "repair")
+    assert not any(status_now(each).not_compared for each in cluster)
+    assert bank.balance(kept, "fees") == 1
+    assert ask(cluster, "state", "--diff").returncode == 0
+    problems = json.loads(ask(cluster, "doctor", "-w", "json").stdout)["problems"]
+    (problem,) = [each for each in problems if each.get("alert") == "PaxosReplicasDiffer"]
+    assert ("n3" in problem["text"], "answers calls again" in problem["remedy"]) == (True, True)
 
 
 def bank_calls(number):

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from contextlib import AsyncExitStack
 from itertools import count
 
 import pytest
@@ -15,6 +16,7 @@ from paxos_rsm.errors import Unavailable
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import simulated, staged_cluster, until
+from tests.support.rollouts import Members
 from tests.support.till import ADD, GET, Entry, stubs
 
 pytestmark = [simulated, pytest.mark.slow]
@@ -280,3 +282,22 @@ async def test_repeated_copies_never_outvote_a_member_of_another_release():
             await add(stages[0])
             await asyncio.sleep(1)
         assert verdicts.count("MINORITY") <= 1
+
+
+class Migrated(Fees):
+    code_version = 2
+    migrations = {2: lambda state: state | {"cents": state["cents"] + 1000}}  # noqa: RUF012
+
+
+@pytest.mark.parametrize(("fees", "winners"), [((7, 5, 5), {1105}), ((1, 2, 3), {1101, 1102, 1103})])
+async def test_different_dumps_are_repaired_before_a_migration_without_a_stand_by(fees, winners):
+    async with staged_cluster(3, Fees, compare_states_ms=0) as stages, AsyncExitStack() as stack:
+        members = Members(stages, stack)
+        charge(members, *fees)
+        await add(members[0], note="")
+        for index in (1, 0, 2):
+            await members.deploy(index, Migrated)
+        await until(lambda: all(each.replica.executes_commands for each in members))
+        assert not any(each.replica.status().stand_by_ms for each in members)
+        (cents,) = set(await answers(members))
+        assert cents in winners
