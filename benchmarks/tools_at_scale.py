@@ -49,6 +49,7 @@ from stock_pb2 import Count
 from stock_pb2_grpc import StockStub
 
 stub = StockStub(ServiceTester(Stock, backup="tested.db").channel())
+stub.Add(Count(value=1))  # the channel first tries it as a query
 began_s = sum(os.times()[:4])  # with any child that dumps
 for _ in range(3):
     stub.Add(Count(value=1))

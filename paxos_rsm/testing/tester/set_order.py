@@ -12,6 +12,7 @@ from typing import Any
 SMALL_SET = 4
 """Maximum members of a set that may well keep its order in a larger table, and so gets several attempts."""
 GROWTH_FACTORS = (3, 12, 48)
+WITHOUT_PARTS = frozenset({str, bytes, int, float, bool, type(None)})
 
 
 def reorder_sets(state: Mapping[str, Any]) -> bool:
@@ -39,7 +40,7 @@ def _sets_in(state: Mapping[str, Any]) -> Iterator[set[Any]]:
     seen: set[int] = set()
     while waiting:
         value = waiting.pop()
-        if id(value) in seen:
+        if type(value) in WITHOUT_PARTS or id(value) in seen:
             continue
         seen.add(id(value))
         if type(value) is set:
