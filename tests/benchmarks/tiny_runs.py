@@ -40,6 +40,7 @@ TINY_RUNS = {
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
     "tools_at_scale": TinyRun("--earlier . --scale 0.001 --rounds 1", r"json`, 20 keys \| \d.* \| \d"),
     "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),
+    "undo": TinyRun("--records 10 --seconds 0.3", r"elections \| hand-overs \|\n.*\n\| 10 \| \d"),
     "upgrade_pause": TinyRun("--megabytes 0.1 --rounds 1", r"0.1 MB: longest wait \d.*, 0 errors"),
     "wire_servers": TinyRun("--rounds 1 --calls 100", r"grpc.aio +\d", "h2load"),
 }

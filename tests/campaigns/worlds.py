@@ -44,6 +44,7 @@ from tests.campaigns.programs.runners import intervals, leaders, partitions
 from tests.campaigns.programs.seats import seats
 from tests.campaigns.programs.shared_state import barriers, groups, updates, views
 from tests.campaigns.programs.store import members, store
+from tests.campaigns.programs.undos import undos
 from tests.campaigns.programs.upgrades import upgrades
 from tests.campaigns.programs.watches import watches
 from tests.campaigns.programs.wrong_clock import wrong_clock
@@ -59,7 +60,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal, declared_journal, rollout, repairs, disasters),
+        *(barriers, groups, updates, views, journal, declared_journal, rollout, repairs, undos, disasters),
         *(
             examples.cashier,
             examples.worker,

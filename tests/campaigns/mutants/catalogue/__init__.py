@@ -57,6 +57,7 @@ from tests.campaigns.mutants.catalogue.shared_state import SHARED_STATE
 from tests.campaigns.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.campaigns.mutants.catalogue.states import STATES
 from tests.campaigns.mutants.catalogue.store import STORE
+from tests.campaigns.mutants.catalogue.undos import UNDOS
 from tests.campaigns.mutants.catalogue.values import VALUES
 from tests.campaigns.mutants.catalogue.wire import WIRE
 
@@ -76,6 +77,7 @@ MUTANTS = (
     *SNAPSHOTS,
     *STATES,
     *DIFFERENCES,
+    *UNDOS,
     *JUMPS,
     *MEMBERS,
     *BAD_MEMBERS,

@@ -1,0 +1,28 @@
+"""Bugs in the undo of a service's failed steps."""
+
+from tests.campaigns.mutants.mutant import Mutant
+
+RULE = "a failed step changes nothing"
+TESTS = "tests/unit/servicer/test_undo.py"
+
+UNDOS = (
+    Mutant(
+        name="undo-skips-a-step",
+        at="servicer.machine.undo:_repeat_steps",
+        old="in steps:",
+        new="in steps[1:]:",
+        rule=RULE,
+        why="an exception loses an acknowledged command",
+        program="undos",
+    ),
+    Mutant(
+        name="undo-repeats-steps-that-the-dump-has",
+        at="servicer.machine.undo_log:UndoLog._take_over",
+        old="del self.steps[: child.steps]",
+        new="pass",
+        rule=RULE,
+        why="after a dump in a child, an exception executes earlier commands twice",
+        tests=(f"{TESTS}::test_an_undo_works_before_and_after_a_child_has_ended",),
+        fast=True,
+    ),
+)

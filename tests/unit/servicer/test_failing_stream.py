@@ -1,0 +1,64 @@
+"""A stream of failing calls slows a cluster down, but other calls wait only for a few undos."""
+
+import asyncio
+from contextlib import suppress
+from itertools import count, cycle
+
+from paxos_rsm.wire.codes import RpcError
+from tests.stage import simulated, staged_cluster
+from tests.support.vault import Order, Vault
+
+pytestmark = simulated
+
+SLOT_S = 0.4
+"""Simulated seconds between two slots, which stand for the time of an undo."""
+
+
+def slow_down(stage):
+    """Lets a member apply one slot at a time, and rest after each."""
+    steps = stage.loop._steps
+    apply_slot = steps.step
+    stage.loop.clock.work_s = count().__next__
+
+    def step():
+        apply_slot()
+        steps._is_paused = True
+        asyncio.get_running_loop().call_later(SLOT_S, steps._resume)
+
+    steps.step = step
+
+
+async def call(stage, method, text, timeout_s=60):
+    request = Order(text=text).SerializeToString()
+    response = await stage.channel.unary(f"/vault.Vault/{method}", request, timeout_s=timeout_s)
+    return Order.FromString(response).text
+
+
+async def fail(stage):
+    with suppress(RpcError):
+        await call(stage, "Do", "ruin", timeout_s=3)
+
+
+async def keep_failing(stages):
+    async with asyncio.TaskGroup() as group:
+        for stage in cycle(stages):
+            group.create_task(fail(stage))
+            await asyncio.sleep(0.1)
+
+
+async def test_the_backlog_stays_short_and_the_leader_stays():
+    async with staged_cluster(3, Vault) as stages:
+        await call(stages[0], "Do", "note")
+        for stage in stages:
+            slow_down(stage)
+        leader = next(each.node for each in stages if each.node.leadership)
+        ballot = leader.promised
+        failing = asyncio.create_task(keep_failing(stages))
+        for number, stage in enumerate(stages * 4, 2):
+            await asyncio.sleep(1)
+            assert await call(stage, "DoOther", "note") == str(number)
+            assert leader.decided_through - leader.released_through <= 3
+        failing.cancel()
+        await asyncio.wait([failing])
+        assert [await call(each, "Ask", "balances") for each in stages] == ["100 0"] * 3
+        assert leader.promised == ballot
