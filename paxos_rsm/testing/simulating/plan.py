@@ -16,6 +16,7 @@ from paxos_rsm.testing.simulating import arguments
 from paxos_rsm.testing.simulating.drawn_requests import example_calls
 from paxos_rsm.testing.simulating.hash_seeds.job import Replay
 from paxos_rsm.testing.simulating.hash_seeds.reference import Reference
+from paxos_rsm.testing.simulating.service_watch import watch_service
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 from paxos_rsm.testing.simulating.strict_service import make_strict
 from paxos_rsm.testing.simulating.workloads import maker_of
@@ -148,8 +149,10 @@ def _kind_of(machine: StateMachine) -> SubjectKind:
 
 def _create(factory: Callable[[], Any], *, allow_exceptions: bool) -> StateMachine:
     machine: StateMachine = as_machine(factory())
-    if isinstance(machine, ServiceMachine) and not allow_exceptions:
-        make_strict(machine)
+    if isinstance(machine, ServiceMachine):
+        watch_service(machine)
+        if not allow_exceptions:
+            make_strict(machine)
     return machine
 
 

@@ -11,6 +11,7 @@ from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.dump_record import DumpRecord, dump_to_compare, dumps_remark
+from paxos_rsm.testing.simulating.service_watch import QueryWrote
 from paxos_rsm.testing.value_text import short
 from paxos_rsm.util.running import OtherCode, run_as
 
@@ -66,6 +67,8 @@ class Guarded:
         """Answers a query. With ``may_raise``, an exception is no breach, and the result is None."""
         try:
             result = self.machine.query(request)
+        except QueryWrote as wrote:
+            raise Breach("query changed the state", f"the query {short(request)}: {wrote}", at) from None
         except Exception as error:
             if may_raise:
                 return None
