@@ -54,7 +54,7 @@ class Vault(ServiceMachine, stubs.VaultServicer):
     delayed: list[tuple[int, str]] = []  # noqa: RUF012
 
     def Do(self, request, context):
-        name, *arguments = request.text.split()
+        name, *arguments = request.text.split() or ["balances"]
         return Order(text=str(getattr(self, name)(context, *arguments)))
 
     DoOther = Ask = Do

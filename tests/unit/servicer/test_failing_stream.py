@@ -4,26 +4,28 @@ import asyncio
 from contextlib import suppress
 from itertools import count, cycle
 
+from paxos_rsm.servicer.machine.service_machine import upgrades_of
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import simulated, staged_cluster
 from tests.support.vault import Order, Vault
 
 pytestmark = simulated
 
-SLOT_S = 0.4
-"""Simulated seconds between two slots, which stand for the time of an undo."""
+UNDO_S = 0.4
+"""Simulated seconds of an undo."""
 
 
 def slow_down(stage):
-    """Lets a member apply one slot at a time, and rest after each."""
+    """Lets a member apply one slot at a time, and rest after each that needed an undo."""
     steps = stage.loop._steps
     apply_slot = steps.step
     stage.loop.clock.work_s = count().__next__
 
     def step():
         apply_slot()
-        steps._is_paused = True
-        asyncio.get_running_loop().call_later(SLOT_S, steps._resume)
+        if upgrades_of(stage.machine).undone_slot == stage.node.released_through:
+            steps._is_paused = True
+            asyncio.get_running_loop().call_later(UNDO_S, steps._resume)
 
     steps.step = step
 
