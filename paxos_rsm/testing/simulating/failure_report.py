@@ -35,7 +35,7 @@ _UNORDERED = (
     "the code is not deterministic: sort protobuf's maps and all sets, and serialize with deterministic=True"
 )
 SERVICE_ADVICE = {
-    "apply raised": "check the request, and call context.abort before any change: a failed call is not undone",
+    "apply raised": "check the request, and call context.abort before any change: an abort undoes nothing",
     "query raised": "answer an invalid request with context.abort",
     "snapshot raised": "dump must accept every state. Serialize messages first, and do not use vars(self)",
     "not deterministic": "a command may use only its request and the service's own state. Read the clock and draw IDs "

@@ -4,12 +4,14 @@ import asyncio
 from contextlib import suppress
 from itertools import count, cycle
 
+import pytest
+
 from paxos_rsm.servicer.machine.service_machine import upgrades_of
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import simulated, staged_cluster
 from tests.support.vault import Order, Vault
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 UNDO_S = 0.4
 """Simulated seconds of an undo."""

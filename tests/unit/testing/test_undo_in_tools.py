@@ -118,18 +118,21 @@ def workload_of(commands, queries):
     return Workload
 
 
+@pytest.mark.slow
 def test_simulate_undoes_allowed_exceptions_and_accepts_the_reading_of_a_defaultdict():
     workload = workload_of(["move ann bob", "ruin", "stamp", "delay eve"], ["visit"])
     assert simulate(Visited, workload, **SHORT, allow_exceptions=True).counts["commands"]
 
 
 @pytest.mark.parametrize("allow_exceptions", [False, True])
+@pytest.mark.slow
 def test_simulate_fails_at_a_query_that_writes(allow_exceptions):
     with pytest.raises(SimulationFailed, match=r"self\.boxes") as failed:
         simulate(Visited, workload_of(["note"], ["open eve"]), **SHORT, allow_exceptions=allow_exceptions)
     assert failed.value.check == "query changed the state"
 
 
+@pytest.mark.slow
 def test_simulate_fails_at_an_exception_of_a_deadline():
     with pytest.raises(SimulationFailed, match="KeyError"):
         simulate(Visited, workload_of(["delay eve 0"], ["balances"]), **SHORT)
