@@ -179,12 +179,12 @@ class MigratedHolder(Holder):
 
 
 TEXT_VALUES = (
-    IPv4Address("192.0.2.7"),
-    IPv4Network("192.0.2.0/28"),
-    IPv6Address("::ffff:192.0.2.7"),
+    IPv4Address("127.0.0.1"),
+    IPv4Network("127.0.0.0/28"),
+    IPv6Address("::ffff:127.0.0.1"),
     IPv6Address("fe80::1%eth0"),
-    IPv6Interface("::ffff:192.0.2.7/120"),
-    IPv6Network("::ffff:192.0.2.0/120"),
+    IPv6Interface("::ffff:127.0.0.1/120"),
+    IPv6Network("::ffff:127.0.0.0/120"),
     IPv6Network("2001:db8::/32"),
     PurePosixPath(),
     PurePosixPath("//reports/../$é\udc80.csv"),

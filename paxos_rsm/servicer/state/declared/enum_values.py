@@ -45,7 +45,7 @@ def _enums_under_config(classes: StateClasses, owner: str) -> Iterator[Any]:
     seen = {owner}
     waiting = list(classes.hints[owner].values())
     while waiting:
-        for cls in _classes_in(waiting.pop()):
+        for cls in waiting.pop().classes():
             record = classes.by_class.get(cls)
             if record is None or record.name in seen:
                 continue
@@ -56,17 +56,11 @@ def _enums_under_config(classes: StateClasses, owner: str) -> Iterator[Any]:
                 waiting.extend(classes.hints[record.name].values())
 
 
-def _classes_in(hint: TypeHint) -> Iterator[Any]:
-    yield hint.cls
-    for inner in (*hint.arguments, *(hint.keys or {}).values()):
-        yield from _classes_in(inner)
-
-
 def stores_enum_values(owner: type, hint: TypeHint) -> bool:
     """Whether a field holds the values of an enum instead of its members, as pydantic's ``use_enum_values`` orders."""
     if not pydantic_config(owner).get("use_enum_values"):
         return False
-    return any(issubclass(cls, enum.Enum) for cls in _classes_in(hint))
+    return any(issubclass(cls, enum.Enum) for cls in hint.classes())
 
 
 def value_changes(saved: Shape, own: Shape) -> list[str]:

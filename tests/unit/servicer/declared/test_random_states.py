@@ -41,7 +41,7 @@ from tests.support.declared_states import (
 SEEDS = 300
 HASH_OF_DUMPS = "46b2025b7c531ef83f2755afa20b24de7e16c67b682260b8758a250936829fbf"
 """The same on every version of Python and protobuf. It may change only with RandomState."""
-HASH_WITH_TEXTS = "f911c52eea102ffc5d9bc652c79c26c5ae6997e39c850162b779df1c591cd445"
+HASH_WITH_TEXTS = "df1ad450164425d93f5c110edb0178ff11662e4ec026f6d29cf8141fad816258"
 
 
 def change(value, number):

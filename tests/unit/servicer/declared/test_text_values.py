@@ -27,9 +27,9 @@ from tests.support.declared_states import dump, dump_of, holding, load, migrated
         ),
         (Annotated[pydantic.HttpUrl, pydantic.UrlConstraints(allowed_schemes=["ftp"])], "ftp://a.example"),
         (Annotated[pydantic.AnyUrl, pydantic.UrlConstraints(preserve_empty_path=True)], "https://a.example"),
-        (pydantic.IPvAnyAddress, "192.0.2.7"),
+        (pydantic.IPvAnyAddress, "127.0.0.1"),
         (pydantic.IPvAnyAddress, "2001:db8::7"),
-        (pydantic.IPvAnyInterface, "192.0.2.7/24"),
+        (pydantic.IPvAnyInterface, "127.0.0.1/24"),
         (pydantic.IPvAnyNetwork, "2001:db8::/32"),
         (Path, "reports/march.csv"),
         (pydantic.DirectoryPath, "."),
@@ -50,9 +50,9 @@ def test_a_field_of_a_model_comes_back_equal(annotation, text):
 
 
 def test_the_format_is_the_same_on_every_python():
-    document = json.loads(dump_of(IPv6Address, IPv6Address("::ffff:102:304%1")))
+    document = json.loads(dump_of(IPv6Address, IPv6Address("::ffff:7f00:1%1")))
     assert document["shape"]["IPv6Address"] == {"$": "text"}
-    assert document["state"]["value"] == {"$": "IPv6Address", "value": "::ffff:1.2.3.4%1"}
+    assert document["state"]["value"] == {"$": "IPv6Address", "value": "::ffff:127.0.0.1%1"}
 
 
 def test_only_an_annotation_reaches_such_a_class():
@@ -69,9 +69,9 @@ def test_a_zone_without_a_name_is_refused():
         dump_of(ZoneInfo, zone)
 
 
-@pytest.mark.parametrize("damage", [b'"192.0.2"', b"7", b'"192.0.2.7","more":1'])
+@pytest.mark.parametrize("damage", [b'"127.0.0"', b"7", b'"127.0.0.1","more":1'])
 def test_a_damaged_text_is_refused(damage):
-    data = dump_of(IPv4Address, IPv4Address("192.0.2.7")).replace(b'"192.0.2.7"', damage)
+    data = dump_of(IPv4Address, IPv4Address("127.0.0.1")).replace(b'"127.0.0.1"', damage)
     with pytest.raises(MachineFailed, match="damaged"):
         load(version(1, {"value": IPv4Address}), data)
 
