@@ -18,6 +18,7 @@ from paxos_rsm.util.structs import record
 class TesterStart:
     time_ms: int
     seed: bytes
+    """Empty if the test has chosen the time. Its IDs are then the same in each run, and in each release."""
     snapshot: Sequence[bytes] | None = None
     """None leaves the instances as their class creates them."""
 
@@ -34,7 +35,7 @@ class StartArguments:
     def start_of(self, machine: ServiceMachine) -> TesterStart:
         """Raises ConfigError, and for a backup also SnapshotDamaged and OSError."""
         self._check()
-        seed = os.urandom(SEED_BYTES) if self.time_ms is None else bytes(SEED_BYTES)
+        seed = os.urandom(SEED_BYTES) if self.time_ms is None else b""
         if self.backup is not None:
             return self._start_from_backup(machine, self.backup, seed)
         time_ms = int(time.time() * 1000 if self.time_ms is None else self.time_ms)

@@ -54,6 +54,13 @@ def test_only_a_tester_with_a_given_time_repeats_its_values():
         assert token() != token()
 
 
+def test_a_tester_with_a_given_time_keeps_the_ids_of_earlier_releases():
+    assert (
+        add(ServiceTester(Lottery, time_ms=TIME_MS), "logged.uuid4()")
+        == "5e3c503b-2626-4765-bbb2-000f2c382a8d"
+    )
+
+
 class Storing(ServiceMachine, stubs.TillServicer):
     notes: list[str] = []  # noqa: RUF012
 
