@@ -11,11 +11,18 @@ from paxos_rsm.servicer.state.declared.built_in import BUILT_IN
 from paxos_rsm.servicer.state.declared.document import decode_shape, json_bytes
 from paxos_rsm.servicer.state.declared.problems import Unloadable
 from tests.campaigns.fuzz.target import Target, require
-from tests.support.declared_states import Holder, MigratedHolder, RandomState, declared, dump, load
+from tests.support.declared_states import (
+    MigratedTextHolder,
+    RandomTextState,
+    TextHolder,
+    declared,
+    dump,
+    load,
+)
 
 TAGS = [
     *BUILT_IN,
-    *declared(Holder).classes.by_name,
+    *declared(TextHolder).classes.by_name,
     "Forbidden",
     f"{__name__}.Forbidden",
     "os.system",
@@ -46,7 +53,7 @@ class Forbidden(SimpleNamespace):
 
 
 def _make(rng):
-    return None, dump(RandomState(rng.getrandbits(32)).holder())
+    return None, dump(RandomTextState(rng.getrandbits(32)).holder())
 
 
 def _containers(node):
@@ -93,12 +100,12 @@ def _loader(cls):
 
 def _migrate(data):
     if data.startswith(b'{"paxos_rsm_state":'):  # other bytes would go to the migration, as an own dump
-        return _loader(MigratedHolder)(data)
-    return _loader(Holder)(data)
+        return _loader(MigratedTextHolder)(data)
+    return _loader(TextHolder)(data)
 
 
 def _make_shape(rng):
-    shape = declared(Holder).classes.shape
+    shape = declared(TextHolder).classes.shape
     names = rng.sample(sorted(shape), 2)
     part = {name: shape[name] for name in (*names, "self")}
     return part, json_bytes(part)
@@ -106,7 +113,7 @@ def _make_shape(rng):
 
 _JSON = {"is_proto": False, "blows_up": False}
 TARGETS = (
-    Target("state-dump", _make, _loader(Holder), (MachineFailed,), mend=_edit_nodes, **_JSON),
+    Target("state-dump", _make, _loader(TextHolder), (MachineFailed,), mend=_edit_nodes, **_JSON),
     Target("state-migration", _make, _migrate, (MachineFailed,), mend=_edit_nodes, **_JSON),
     Target("state-shape", _make_shape, decode_shape, (Unloadable,), **_JSON),
 )

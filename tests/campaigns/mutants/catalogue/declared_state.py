@@ -48,7 +48,7 @@ DECLARED_STATE = (
     ),
     Mutant(
         name="logged-shape-is-not-checked",
-        at="servicer.machine.upgrades:Upgrades._local_terms",
+        at="servicer.machine.upgrades:Upgrades.announcements",
         old="self._codec.shape",
         new='b""',
         rule=NOT_SILENT,
