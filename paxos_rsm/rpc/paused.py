@@ -3,7 +3,8 @@
 from paxos_rsm.errors import Unavailable
 
 NOT_EXECUTED_YET = b"\xb0\x06\x0e\xba\x06%not executed: the service is starting"
-"""The result of a command that was logged while its service was starting or paused. The sender repeats the command.
+"""The result of a command that was logged while its service was starting or paused, or behind a command of
+the same method that was undone. The sender repeats the command.
 
 It is ``STARTING`` of ``servicer/messages/calls.py``, for the layers that do not load a service's messages.
 """
@@ -12,6 +13,9 @@ RESEND_S = 0.1
 LAST_ATTEMPT_S = 0.25
 """Minimum seconds left for that. With less, the result could come too late, and the outcome would be unknown."""
 PAUSED = "this call waits until every member runs the new code, or is removed"
+NOT_EXECUTED_IN_TIME = (
+    f"not executed: {PAUSED}. If no upgrade is in progress, other calls of its method keep raising exceptions"
+)
 
 
 class ServicePaused(Unavailable):
