@@ -268,6 +268,8 @@ class CheckedLoop(ReplicaLoop):
     def installing(self, begins: bool) -> None:
         """Called when the installation of a fetched snapshot begins or ends. At the end, checks the new state."""
         if begins:
+            if self.replica.settings.is_raw:  # it may copy later, and fetch a usual snapshot meanwhile
+                self._host.knows_diverged = self.replica.repair.is_copying
             self._waive_state_check()
         else:
             self._expect_base()
