@@ -10,10 +10,9 @@ import re
 from contextlib import suppress
 
 from paxos_rsm.core.replica.kinds.blockage import frames_in
-from paxos_rsm.core.replica.kinds.pause_steps import PauseStep
-from paxos_rsm.core.replica.kinds.policies import ServicePhase
 from paxos_rsm.errors import ClientError
-from paxos_rsm.servicer.machine.upgrades import switch_in
+from paxos_rsm.machines.pausing import logged_terms_of
+from paxos_rsm.machines.upgrade import Event, PauseStep, ServicePhase, Switch
 from tests.campaigns.programs.journal import finish, start_users
 from tests.campaigns.programs.journal_operator import OLD_ENTRY, JournalOperator
 from tests.campaigns.programs.journal_service import (
@@ -47,7 +46,7 @@ class LogWatch(logging.Handler):
                 self._operator.reached(f"the step {step.name}")
         if OLD_ENTRY in message:
             self._operator.reached("a warning without a leader")
-            self._operator.needed_versions.add(int(re.search(r"entries of version (\d+)", message)[1]))
+            self._operator.needed_versions.add(int(re.search(r"oldest_compatible_version = (\d+)", message)[1]))
 
 
 class RolloutOperator(JournalOperator):
@@ -85,23 +84,24 @@ class RolloutOperator(JournalOperator):
             start = (member.name, member.starts)
             if member.phase is ServicePhase.BLOCKED:
                 self._was_blocked.add(start)
-            elif member.phase is ServicePhase.PAUSED and start in self._was_blocked:
+            elif member.phase is ServicePhase.PREPARED and start in self._was_blocked:
                 self.reached("a snapshot for a blocked member")
             if member.replica:
-                self._scan(member.replica.node)
+                self._scan(member.replica.node, logged_terms_of(member.service))
         if len({member.version for member in self.members if member.replica}) == 3:
             self.reached("three versions at once")
 
-    def _scan(self, node):
+    def _scan(self, node, terms):
         """Reads the decided slots that no member has shown yet."""
         for slot in range(max(self._scanned_slot, node.compacted_through) + 1, node.decided_through + 1):
             self._scanned_slot = slot
             frames = list(frames_in(node.entry_at(slot)))
-            for switch in filter(None, (switch_in(frame.timeouts) for frame in frames)):
-                if switch.resumed and not self._is_log_paused:
+            entries = [entry for frame in frames for entry in terms.entries_in(frame.timeouts)]
+            for switch in (each for each in entries if isinstance(each, Switch)):
+                if switch.event is Event.RESUME and not self._is_log_paused:
                     self.reached("a late switch")
-                self._is_log_paused = bool(switch.paused)
-                if switch.paused and any(frame.commands for frame in frames):
+                self._is_log_paused = switch.event is Event.PAUSE
+                if self._is_log_paused and any(frame.commands for frame in frames):
                     self.reached("a pause that shares a slot with commands")
 
     # ---- deploying -----------------------------------------------------------------------------------------
