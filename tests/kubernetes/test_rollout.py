@@ -111,9 +111,11 @@ class KubernetesOperator:
         kept = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
         return {pod["metadata"]["name"]: pod["spec"]["containers"][0]["image"] for pod in kept}
 
-    def deposit(self, cents):
+    def deposit(self, cents, timeout="1m"):
         """Returns the balance."""
-        answer = self._pods.run("paxos-1", f'call Bank Deposit {{"cents":{cents}}} --command-timeout 1m')
+        answer = self._pods.run(
+            "paxos-1", f'call Bank Deposit {{"cents":{cents}}} --command-timeout {timeout}'
+        )
         return int(json.loads(answer)["cents"])
 
     def wait_until(self, condition, what):
@@ -164,10 +166,20 @@ def test_a_rollout_survives_a_slow_migration(operator):
     assert operator.deposit(1) == 4
 
 
-def test_a_rollout_brings_a_fix_to_pods_that_all_crash(operator):
+def test_a_rollout_brings_a_fix_to_pods_that_all_crash_at_their_start(operator):
+    """They never vote, so the first fixed pod cannot become ready."""
+    operator.apply("unimportable")
+    operator.wait_until(lambda: set(operator.kubelet.exits) == NAMES, "crashes")
+
+    operator.begin_rollout("first")
+    operator.finish_rollout("first")
+    assert operator.deposit(1) == 1
+
+
+def test_a_rollout_brings_the_fix_of_a_fatal_command(operator):
     operator.start_cluster("fatal")
     with pytest.raises(AssertionError):
-        operator.deposit(13)
+        operator.deposit(13, timeout="15s")
     operator.wait_until(lambda: all(operator.kubelet.exits.count(name) > 1 for name in NAMES), "crash loops")
 
     operator.begin_rollout("fixed")
