@@ -193,9 +193,10 @@ async def without_a_majority(office, is_silent):
 async def repairs(world, work_s):
     """Writes during the faults. Then it plants one kind of difference, of which it knows the winner."""
     draw = world.random
-    office = Office(world, await world.cluster(draw.choice((3, 3, 5)), Stamps))
-    is_silent = draw.random() < 0.5
+    size, is_silent = draw.choice((3, 3, 5)), draw.random() < 0.5
+    plant_difference = draw.choice((with_an_odd_leader, without_a_majority))
+    office = Office(world, await world.cluster(size, Stamps))
     await under_faults(office, work_s, is_silent)
     office.allow_differences()
-    await draw.choice((with_an_odd_leader, without_a_majority))(office, is_silent)
+    await plant_difference(office, is_silent)
     world.note("world", f"reached a difference in {'values' if is_silent else 'results'}")
