@@ -10,8 +10,10 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from tests.integration.command_line import ask, command, restore
+from tests.integration.processes import check_one_sentence, ended_server
 from tests.integration.services.bank import (
     CLASS,
+    COMPATIBLE_VERSION_2,
     NEW_FIELD,
     OWN_DUMP,
     VERSION_2,
@@ -25,9 +27,11 @@ from tests.integration.services.kills import LeaderKills
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 
 CREDIT = "self.cents[request.name] += request.cents"
-WITH_BONUS = VERSION_2 | NEW_FIELD | {CREDIT: f"{CREDIT} + request.bonus"}
+WITH_BONUS = COMPATIBLE_VERSION_2 | NEW_FIELD | {CREDIT: f"{CREDIT} + request.bonus"}
 RAISING = {CREDIT: f"assert request.cents != 13; {CREDIT}"}
-GATED_FIX = VERSION_2 | {CREDIT: f"assert request.cents != 13 or self.cluster_version >= 2; {CREDIT}"}
+GATED_FIX = COMPATIBLE_VERSION_2 | {
+    CREDIT: f"assert request.cents != 13 or self.cluster_version >= 2; {CREDIT}"
+}
 
 
 @pytest.fixture
@@ -146,13 +150,13 @@ def test_a_refused_start_leaves_the_data_usable(new_bank, tmp_path):
     for refusal, edits in {
         "belongs to a gRPC service": raw,
         "needs version 2": {},
-        "changed since this server was killed": VERSION_2 | RAISING,
-        "adds bank.DepositRequest.bonus": VERSION_2 | NEW_FIELD,
+        "in bank,": VERSION_2 | RAISING,
+        "in bank_pb2": VERSION_2 | NEW_FIELD,
     }.items():
         server.environment |= release(tmp_path / refusal, edits)
+        before = server.log()
         server.start()
-        assert server.wait(TIMEOUT_S) != 0
-        assert refusal in server.log()
+        assert refusal in check_one_sentence(ended_server(server, before))
     server.environment = right
     cluster.start(timeout_s=TIMEOUT_S)
     assert balance(server) == 1
@@ -193,7 +197,7 @@ def test_the_refusal_of_a_fix_leads_to_a_start_and_the_own_log_follows_the_level
     assert "FileNotFoundError" in start_and_fail()  # as after a restart by systemd
     server.environment |= release(tmp_path / "fixed")
     refusal = start_and_fail()
-    assert ("failure" in refusal, "killed" in refusal, "earlier code" in refusal) == (True, False, False)
-    (server.data_dir / "machine").unlink()
+    assert "set code_version = 2 and oldest_compatible_version = 1" in refusal
+    server.environment |= release(tmp_path / "promised", COMPATIBLE_VERSION_2)
     cluster.start(timeout_s=TIMEOUT_S)
     assert balance(server) == 9

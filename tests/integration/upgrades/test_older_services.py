@@ -1,9 +1,12 @@
 """A replicated gRPC service keeps the state and the idempotency keys that a release has stored."""
 
 import json
+from contextlib import closing
 
 import pytest
 
+from paxos_rsm.core.replica.kinds.blockage import frames_in
+from paxos_rsm.server.bootstrap.stored_log import open_unchanged
 from tests.compatibility import service_format_2, service_marks
 from tests.compatibility.record import (
     FORMAT_2_ARCHIVE,
@@ -14,10 +17,8 @@ from tests.compatibility.record import (
     record_service,
 )
 from tests.compatibility.service import MACHINE, sign
-from tests.integration.comparisons import marks
 from tests.integration.upgrades.archives import archives
 from tests.integration.upgrades.older_clusters import restored, started
-from tests.integration.waiting import status_now
 
 data = archives(SERVICE_ARCHIVE, record_service)
 format_2 = archives(FORMAT_2_ARCHIVE, record_format_2)
@@ -62,12 +63,21 @@ def test_ids_error_details_and_the_keys_of_callers_are_kept(new_cluster, format_
     assert [(each.owner, each.hook) for each in coats] == [("ann", 0), ("bob", 0)] * 3
 
 
+def has_mark_after_snapshot(data_dir):
+    """Reads the files, because a member compacts its log once it has begun the newest format."""
+    with closing(open_unchanged(data_dir)) as directory:
+        saved_slot = max(info.slot for info in directory.snapshots.infos())
+        entries = [each.entry for slot, each in directory.recovered.slots.items() if slot > saved_slot]
+    return any(frame.first_seq and not frame.session for entry in entries for frame in frames_in(entry))
+
+
 def test_a_log_with_marks_replays_to_the_same_ids_and_times(new_cluster, with_watermarks):
-    cluster = started(new_cluster(3, directory=with_watermarks / "service", machine=service_marks.MACHINE))
+    cluster = new_cluster(3, directory=with_watermarks / "service", machine=service_marks.MACHINE)
+    assert all(has_mark_after_snapshot(server.data_dir) for server in cluster)
+    started(cluster)
     recorded = json.loads((with_watermarks / "results.json").read_text())
     assert [line.split()[0] for line in recorded[-3:]] == ["after", "fine", "towing"]
     for server in cluster:
         assert service_marks.tickets(server.endpoint) == recorded
-        assert marks(server, status_now(server).snapshot_slot)
     later = service_marks.tickets(cluster.endpoints, "new")
     assert len({line.split()[1] for line in later}) == len(recorded) + 3

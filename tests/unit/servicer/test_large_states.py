@@ -35,12 +35,12 @@ def test_a_snapshot_in_batches_has_the_bytes_of_one_message(seed):
         size = rng.choice([0, 90, 95, 16_350, 40_000 * (number % 500 < 200)])
         noticed(till, time_ms=1 + number).apply(call_of(ADD, str(number), reply_bytes=size), AT)
     receipts, slices = list(parts_of(till).receipts), till.snapshot()
-    head = ServiceSnapshot(cluster_version=till.cluster_version, time_ms=till.time_ms, receipts=receipts)
-    head.terms = parts_of(till).upgrades.terms.encoded if receipts else b""
+    fields = ServiceSnapshot(cluster_version=till.cluster_version, time_ms=till.time_ms)
+    if receipts:
+        fields.terms, fields.last_us = parts_of(till).upgrades.terms.encoded, till.time_ms * 1000
+    head = fields.SerializeToString() + ServiceSnapshot(receipts=receipts).SerializeToString()
     noticed(till, time_ms=10**6).apply(call_of(ADD, "later", cents=1), AT)
-    assert (
-        b"".join(slices) == MAGIC + head.ByteSize().to_bytes(LENGTH_BYTES) + head.SerializeToString() + b"0"
-    )
+    assert b"".join(slices) == MAGIC + len(head).to_bytes(LENGTH_BYTES) + head + b"0"
     assert restored(Till(), till).digest() == till.digest()
 
 

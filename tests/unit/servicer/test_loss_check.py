@@ -19,6 +19,12 @@ class Emptying(Shelf):
         self.items = {}
 
 
+class GatedRename(shelves.CarefulRename):
+    """Members with the earlier code may have to load its dumps."""
+
+    oldest_compatible_version = 1
+
+
 class Adding(Shelf):
     def load(self, state):
         super().load(state)
@@ -52,7 +58,7 @@ def has_warned(cls, old=Shelf):
     return check.has_warned
 
 
-@pytest.mark.parametrize("cls", [shelves.CarelessRename, shelves.CarefulRename, Emptying])
+@pytest.mark.parametrize("cls", [shelves.CarelessRename, GatedRename, Emptying])
 def test_the_warning_has_a_count_and_a_command_but_no_key_or_value(cls, caplog):
     assert has_warned(cls)
     (warning,) = [each for each in caplog.messages if "loaded" in each]
@@ -62,7 +68,7 @@ def test_the_warning_has_a_count_and_a_command_but_no_key_or_value(cls, caplog):
     assert "4711" not in caplog.text
 
 
-@pytest.mark.parametrize("cls", [Shelf, Adding, shelves.MigratingRename, FailingDump, BinaryDump])
+@pytest.mark.parametrize("cls", [Shelf, Adding, shelves.CarefulRename, FailingDump, BinaryDump])
 def test_other_changes_cause_no_warning(cls):
     assert not has_warned(cls)
 
