@@ -178,7 +178,8 @@ async def fail_beside_others(run: ShopRun, records: int) -> Figures:
             await stubs[0].Fill(order(count=filled), timeout=TIMEOUT_S)
         for stub in stubs:
             await stub.Count(valid, timeout=TIMEOUT_S)
-        elections, before_mb, seconds = run.elections(), run.reset_peak_mb(), run.seconds
+        earlier = run.changes_since(0)  # the growth may have caused a hand-over
+        before_mb, seconds = run.reset_peak_mb(), run.seconds
         _, commands, queries, sales = await asyncio.gather(
             call_on_time(stubs, lambda stub: stub.Sell(unknown, timeout=DEADLINE_S), FAILURES_PER_S, seconds),
             call_on_time(stubs, lambda stub: stub.Buy(valid, timeout=TIMEOUT_S), OTHER_CALLS_PER_S, seconds),
@@ -201,7 +202,7 @@ async def fail_beside_others(run: ShopRun, records: int) -> Figures:
         "undos": max(run.logged("undoing /stock.Stock/Sell")),
         "memory before, MB": before_mb,
         "peak memory, MB": run.peak_mb(),
-    } | run.changes_since(elections)
+    } | {name: total - earlier[name] for name, total in run.changes_since(0).items()}
 
 
 def measure_cluster(records: int, folder: Path, seconds: float) -> Figures:
