@@ -1,5 +1,6 @@
 """Follows the guides on gRPC services. tests/interop/test_replicated_service.py runs the Node.js client."""
 
+import json
 from contextlib import closing
 
 import pytest
@@ -15,19 +16,20 @@ PAGE = "docs/build/grpc-services.md"
 
 
 @pytest.mark.timeout(300)
-def test_from_the_proto_to_a_refused_change(tmp_path):
+def test_from_the_proto_to_a_deployed_change(tmp_path):
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.read(PAGE)
         assert "call shop.Stock/Add" in reader.type("paxos-rsm log")
+        count = json.loads(reader.type("paxos-rsm call Stock Count name=bolt"))["count"]
         reader.stop_cluster()
         reader.read("docs/build/testing.md")
 
         proto = tmp_path / "stock.proto"
-        proto.write_text(proto.read_text().replace("left = 3;", "left = 3; string note = 4;"))
+        proto.write_text(proto.read_text().replace("count = 2;", "count = 2; string note = 3;"))
         generate(tmp_path)
-        _, refusal = reader.run(f"paxos-rsm cluster --machine stock:Stock --base-port {reader.port}")
-        assert "code_version" in refusal
-        assert "--fresh" in refusal
+        reader.start_cluster("paxos-rsm cluster --machine stock:Stock")
+        added = json.loads(reader.type("paxos-rsm call Stock Add name=bolt count=1 note=new"))
+        assert added["count"] == count + 1
 
 
 def test_a_list_and_a_watch(tmp_path):
