@@ -16,7 +16,7 @@ from paxos_rsm.errors import Unavailable
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import simulated, staged_cluster, until
-from tests.support.rollouts import Members
+from tests.support.rollouts import Members, phase
 from tests.support.till import ADD, GET, Entry, stubs
 
 pytestmark = [simulated, pytest.mark.slow]
@@ -296,7 +296,9 @@ async def test_different_dumps_are_repaired_before_a_migration_without_a_stand_b
         charge(members, *fees)
         await add(members[0], note="")
         for index in (1, 0, 2):
-            await members.deploy(index, Migrated)
+            deployed = await members.deploy(index, Migrated)
+            # A member that missed the pause would fetch a snapshot anyway, perhaps that of the odd one.
+            await until(lambda deployed=deployed: phase(deployed) in (Phase.PREPARED, Phase.SERVING))
         await until(lambda: all(each.replica.executes_commands for each in members))
         assert not any(each.replica.status().stand_by_ms for each in members)
         (cents,) = set(await answers(members))
