@@ -71,10 +71,10 @@ def old_release(too_old: Sequence[pb.ServerOverview]) -> pb.Problem:
 def other_program(judge: pb.ServerOverview, refused: Sequence[pb.ServerOverview]) -> pb.Problem:
     """Describes the members of a raw state machine whose code differs from that of ``judge``."""
     names = listed([server.status.name for server in refused])
+    parts = f" in {listed(judge.differing_parts)}" if judge.differing_parts else ""
     return pb.Problem(
         critical=True,
-        text=f"the code on {names} differs from that on {judge.status.name} in {listed(judge.differing_parts)}, "
-        "so they refuse each other",
+        text=f"the code on {names} differs from that on {judge.status.name}{parts}, so they refuse each other",
         remedy=ALIGN_PROGRAMS,
     )
 
