@@ -33,7 +33,7 @@ class Hungry(Shelf):
 class Hanging(Shelf):
     def load(self, state): threading.Event().wait()
 class Threaded(Shelf):
-    def load(self, state): threading.Thread(target=threading.Event().wait).start()
+    def load(self, state): super().load(state); threading.Thread(target=threading.Event().wait).start()
 """
 
 
