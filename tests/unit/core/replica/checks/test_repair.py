@@ -298,7 +298,7 @@ async def test_different_dumps_are_repaired_before_a_migration_without_a_stand_b
         for index in (1, 0, 2):
             deployed = await members.deploy(index, Migrated)
             # A member that missed the pause would fetch a snapshot anyway, perhaps that of the odd one.
-            await until(lambda deployed=deployed: phase(deployed) in (Phase.PREPARED, Phase.SERVING))
+            await until(lambda deployed=deployed: phase(deployed).name in ("PREPARED", "SERVING"))
         await until(lambda: all(each.replica.executes_commands for each in members))
         assert not any(each.replica.status().stand_by_ms for each in members)
         (cents,) = set(await answers(members))
