@@ -26,6 +26,7 @@ from paxos_rsm.lab.world.program_run import ProgramRun
 from tests.campaigns.programs import examples
 from tests.campaigns.programs.cancellations import cancellations
 from tests.campaigns.programs.disasters import disasters
+from tests.campaigns.programs.edits import edits
 from tests.campaigns.programs.gateway import gateway
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
@@ -60,7 +61,8 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(barriers, groups, updates, views, journal, declared_journal, rollout, repairs, undos, disasters),
+        *(journal, declared_journal, rollout, edits),
+        *(barriers, groups, updates, views, repairs, undos, disasters),
         *(
             examples.cashier,
             examples.worker,

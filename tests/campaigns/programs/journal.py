@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import ServiceChannel
@@ -209,6 +210,14 @@ async def read(users):
         )
 
 
+@asynccontextmanager
+async def idle_client(user, endpoint, remind_ms):
+    """Writes one note, and then stays connected."""
+    async with aclosing(SessionCalls(AsyncClient([endpoint], session_timeout_s=IDLE_SESSION_S))) as calls:
+        await user.post(calls, "last", remind_ms)
+        yield
+
+
 async def declared_journal(world, work_s):
     """The same with a declared state, which the last release migrates."""
     await journal(world, work_s, DECLARED_RELEASES)
@@ -232,25 +241,19 @@ async def journal(world, work_s, releases=RELEASES):
     operator = JournalOperator(world, model, releases)
     users = start_users(operator)
 
-    @asynccontextmanager
-    async def idle_client(endpoint, remind_ms):
-        async with aclosing(SessionCalls(AsyncClient([endpoint], session_timeout_s=IDLE_SESSION_S))) as calls:
-            await users[0].post(calls, "last", remind_ms)
-            yield
-
     async def heal_later():
         await world.sleep(3 * work_s)
         await operator.heal()
 
     healing = asyncio.create_task(heal_later())
-    async with operator.watching_clocks():
+    async with operator.watching():
         await operator.until(lambda: model.acknowledged, "the service starts")
         await world.sleep(work_s / 4)
         await operator.upgrade_in_turn()
         await world.sleep(work_s / 4)
         if draw.random() < 0.5:
             await operator.heal()
-        await operator.upgrade_with_full_stop(idle_client)
+        await operator.upgrade_with_full_stop(partial(idle_client, users[0]))
         await world.sleep(work_s / 4)
         healing.cancel()
         await operator.heal()
@@ -260,9 +263,10 @@ async def journal(world, work_s, releases=RELEASES):
 async def finish(operator, users):
     """Checks that the service has resumed, and that all members and clients end with the model's journal."""
     model, members, version = operator.model, operator.members, operator.newest_version
-    while not operator.all_follow(version):
+    release = operator.newest_release
+    while not operator.all_follow(release):
         await operator.until(
-            lambda: operator.all_follow(version) or any(each.refusal for each in members),
+            lambda: operator.all_follow(release) or any(each.refusal for each in members),
             "all members resume",
         )
         operator.restart_stopped()

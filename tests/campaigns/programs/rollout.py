@@ -1,7 +1,7 @@
-"""The clients of ``journal`` keep writing while an operator deploys incompatible releases by rolling restarts.
+"""The clients of ``journal`` keep writing while an operator deploys changed programs and versions by rolling restarts.
 
 The operator is sometimes hasty, stalls beyond the timeout of the pause, kills members, goes back, or changes to a
-later release halfway. The model checks that code executes only the entries of its own version.
+later release halfway. The model checks that code executes only the entries of its own terms.
 """
 
 import asyncio
@@ -17,9 +17,11 @@ from tests.campaigns.programs.journal import finish, start_users
 from tests.campaigns.programs.journal_operator import OLD_ENTRY, JournalOperator
 from tests.campaigns.programs.journal_service import (
     DECLARED_RELEASES,
+    EDIT,
     FIRST,
     INCOMPATIBLE,
     LAST,
+    OTHER_EDIT,
     RELEASES,
     JournalModel,
 )
@@ -46,7 +48,9 @@ class LogWatch(logging.Handler):
                 self._operator.reached(f"the step {step.name}")
         if OLD_ENTRY in message:
             self._operator.reached("a warning without a leader")
-            self._operator.needed_versions.add(int(re.search(r"oldest_compatible_version = (\d+)", message)[1]))
+            self._operator.needed_versions.add(
+                int(re.search(r"oldest_compatible_version = (\d+)", message)[1])
+            )
 
 
 class RolloutOperator(JournalOperator):
@@ -76,10 +80,8 @@ class RolloutOperator(JournalOperator):
 
     # ---- observing -----------------------------------------------------------------------------------------
 
-    def watching_members(self):
-        return self._polling(self._look)
-
     def _look(self):
+        super()._look()
         for member in self.members:
             start = (member.name, member.starts)
             if member.phase is ServicePhase.BLOCKED:
@@ -88,8 +90,8 @@ class RolloutOperator(JournalOperator):
                 self.reached("a snapshot for a blocked member")
             if member.replica:
                 self._scan(member.replica.node, logged_terms_of(member.service))
-        if len({member.version for member in self.members if member.replica}) == 3:
-            self.reached("three versions at once")
+        if len({member.release for member in self.members if member.replica}) == 3:
+            self.reached("three releases at once")
 
     def _scan(self, node, terms):
         """Reads the decided slots that no member has shown yet."""
@@ -115,45 +117,60 @@ class RolloutOperator(JournalOperator):
                 await self.cluster.add(client)
                 self.reached("a learner")
 
-    async def deploy(self, version, abandoned_version=None):
-        """Upgrades all members. ``abandoned_version`` is a release that first reaches only some of them."""
-        draw, earlier = self.world.random, self.newest_version
+    async def deploy(self, release, abandoned=None):
+        """Upgrades all members. ``abandoned`` is a release that first reaches only some of them."""
+        draw, earlier = self.world.random, self.newest_release
         self.needed_versions.clear()
-        if abandoned_version:
-            await self._restart_in_turn(self._all_but_some(), abandoned_version)
+        if abandoned:
+            await self._restart_in_turn(self._all_but_some(), abandoned)
         elif draw.random() < 0.3:
             some = self._all_but_some()
-            await self._restart_in_turn(some, version)
+            await self._restart_in_turn(some, release)
             await self._restart_in_turn(some, earlier)
             self.reached("going back")
         if draw.random() < 0.15:
-            await self._replace_all_under_load(version)
+            await self._replace_all_under_load(release)
         else:
-            await self._restart_in_turn(self._shuffled(), version)
-        await self._await_version(version, earlier)
-        self.newest_version = version
+            await self._restart_in_turn(self._shuffled(), release)
+        await self._await_release(release, earlier)
+        self.newest_release = release
+
+    async def restart_with_abandoned_code(self, release):
+        """One host still has a release that the cluster has left, until the operator notices."""
+        member = self.world.random.choice(self.members)
+        await self._restart_in_turn([member], release)
+        await self._restart_in_turn([member], self.newest_release)
+        await self.until(lambda: self.all_follow(self.newest_release), "the member returns")
+        self.reached("a member with abandoned code")
+
+    async def deploy_edits(self):
+        draw = self.world.random
+        await self.deploy(EDIT, abandoned=draw.choice([None, OTHER_EDIT]))
+        if draw.random() < 0.5:
+            await self.deploy(FIRST)
+            self.reached("going back after the new code has begun")
+            await self.restart_with_abandoned_code(EDIT)
 
     def _all_but_some(self):
-        """Leaves a member out, so that no version can begin."""
+        """Leaves a member out, so that no release can begin."""
         return self._shuffled()[self.world.random.randint(1, len(self.members) - 1) :]
 
-    async def _restart_in_turn(self, members, version):
+    async def _restart_in_turn(self, members, release):
         draw = self.world.random
         for member in members:
             await self._end(member, kills=draw.random() < 0.2)
-            member.start(version)
+            member.start(release)
             await self._wait_at_most(draw.choice(PATIENCE_S), lambda member=member: is_ready(member))
             await self.world.sleep(draw.choice(STALLS_S))
 
-    async def _replace_all_under_load(self, version):
+    async def _replace_all_under_load(self, release):
         await asyncio.gather(*(self._end(member, kills=True) for member in self.members))
         for member in self.members:
-            member.start(version)
+            member.start(release)
 
     async def _end(self, member, *, kills):
         if kills:
-            member.is_enabled = False
-            member.supervised.kill()
+            member.kill()
         await member.stop()
 
     async def _wait_at_most(self, seconds, condition):
@@ -161,11 +178,11 @@ class RolloutOperator(JournalOperator):
         await self.until(lambda: condition() or self.world.now >= deadline_s, "the time passes")
         return condition()
 
-    async def _await_version(self, version, earlier):
-        """Waits until all members follow the version. Takes the way out if blocked members ask for it."""
+    async def _await_release(self, release, earlier):
+        """Waits until all members follow the release. Takes the way out if blocked members ask for it."""
 
         def has_begun():
-            return any(each.cluster_version == version for each in self.members)
+            return self.has_begun(release)
 
         def has_stopped():
             return any(each.refusal for each in self.members)
@@ -175,32 +192,34 @@ class RolloutOperator(JournalOperator):
             await self.heal()
             await self._wait_at_most(STUCK_S, lambda: has_begun() or has_stopped())
         if not has_begun():
-            self.model.require(self.needed_versions, "an upgrade finishes, or says why not", version)
+            self.model.require(self.needed_versions, "an upgrade finishes, or says why not", release)
             self.model.require(
-                self.needed_versions <= {earlier}, "the way out names the log's version", earlier
+                self.needed_versions <= {self.version_of(earlier)},
+                "the way out names the log's version",
+                earlier,
             )
-            await self._take_way_out(version, earlier)
-        while not self.all_follow(version):
-            await self.until(lambda: self.all_follow(version) or has_stopped(), "the new version begins")
+            await self._take_way_out(release, earlier)
+        while not self.all_follow(release):
+            await self.until(lambda: self.all_follow(release) or has_stopped(), "the new release begins")
             for member in self.members:
                 if member.refusal:
-                    member.start(version)
+                    member.start(release)
 
-    async def _take_way_out(self, version, earlier):
+    async def _take_way_out(self, release, earlier):
         """Lets one voter finish the log with the earlier code."""
         self.reached("the way out")
         await asyncio.gather(*(each.stop() for each in self.members))
-        if any(each.cluster_version == version for each in self.members):
-            voter = None  # the version has begun just in time
+        if self.has_begun(release):
+            voter = None  # the release has begun just in time
         else:
             voter = self.members[0]
         for member in self.members:
-            member.start(earlier if member is voter else version)
+            member.start(earlier if member is voter else release)
         if voter is not None:
             await self.until(lambda: is_ready(voter), "the earlier code finishes the log")
             await self._wait_at_most(STUCK_S, lambda: all(map(is_ready, self.members)))
             await voter.stop()
-            voter.start(version)
+            voter.start(release)
 
 
 def is_ready(member):
@@ -218,13 +237,17 @@ async def rollout(world, work_s):
         await operator.heal()
 
     healing = asyncio.create_task(heal_later())
-    async with operator.watching_clocks(), operator.watching_members():
+    async with operator.watching():
         await operator.until(lambda: model.acknowledged and operator.all_follow(FIRST), "the service starts")
         if draw.random() < 0.25:
             await operator.add_learner()
         await world.sleep(work_s / 6)
-        if draw.random() < 0.3:
-            await operator.deploy(LAST, abandoned_version=INCOMPATIBLE)
+        if draw.random() < 0.5:
+            await operator.deploy_edits()
+            if draw.random() < 0.3:
+                await operator.deploy(INCOMPATIBLE)
+        elif draw.random() < 0.3:
+            await operator.deploy(LAST, abandoned=INCOMPATIBLE)
         else:
             await operator.deploy(INCOMPATIBLE)
             await world.sleep(work_s / 6)

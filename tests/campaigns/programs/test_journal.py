@@ -12,14 +12,15 @@ SITUATIONS = {
     *(f"a retry across the upgrade to version {version}" for version in (GATED, INCOMPATIBLE)),
     *("a list of several pages", "a list during the pause", "a watch through both upgrades"),
     *("the pause", "a full stop that must succeed", "a refusal", "going back"),
-    *("a deadline at a leader without a quorum", "old code that follows a paused leader"),
+    *("a full stop under load that must succeed", "old code that follows a paused leader"),
 }
 ROLLOUT_SITUATIONS = {
     *(f"a deadline under version {version}" for version in (FIRST, INCOMPATIBLE, LAST)),
     *(f"a retry across the upgrade to version {version}" for version in (INCOMPATIBLE, LAST)),
     *(f"the step {step.name}" for step in PauseStep),
-    *("five members", "a learner", "three versions at once", "going back", "the way out"),
+    *("five members", "a learner", "three releases at once", "going back", "the way out"),
     *("a snapshot for a blocked member", "a warning without a leader", "a refusal"),
+    *("going back after the new code has begun", "a member with abandoned code"),
     *("a late switch", "a pause that shares a slot with commands"),
 }
 

@@ -58,6 +58,7 @@ from tests.campaigns.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.campaigns.mutants.catalogue.states import STATES
 from tests.campaigns.mutants.catalogue.store import STORE
 from tests.campaigns.mutants.catalogue.undos import UNDOS
+from tests.campaigns.mutants.catalogue.upgrades import UPGRADES
 from tests.campaigns.mutants.catalogue.values import VALUES
 from tests.campaigns.mutants.catalogue.wire import WIRE
 
@@ -90,6 +91,7 @@ MUTANTS = (
     *PROCESSES,
     *OLD_LOGS,
     *REGRESSIONS,
+    *UPGRADES,
     *SERVICES,
     *DECLARED_STATE,
     *CLIENT,
