@@ -34,7 +34,11 @@ KINDS = {
     ),
     "raw": (Tally, MachineKind.RAW, "simple"),
     "raw with deadlines": (WorkQueue, MachineKind.RAW, "clock simple simple_versioned timed versioned"),
-    "service": (Till, MachineKind.SERVICE, "clock formed pausing seeded simple simple_versioned timed versioned"),
+    "service": (
+        Till,
+        MachineKind.SERVICE,
+        "clock formed pausing seeded simple simple_versioned timed versioned",
+    ),
 }
 
 
