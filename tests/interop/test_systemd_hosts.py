@@ -322,7 +322,7 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
     # A new version pauses the service, and no call fails.
     admin.build_bank(tmp_path / "second", "1.1", {**printing, **PAUSING_VERSION})
     assert "no differences" in admin.type(try_out)
-    programs = "for host in $SERVERS; do ssh $host 'stat -c %i /opt/paxos-rsm*'; done"
+    programs = "for host in $SERVERS; do ssh $host 'stat -c %i /opt/paxos-rsm'; done"
     inodes_before = admin.type(programs).split()
     with admin.steady_caller() as waits_s:
         admin.type(roll_out)

@@ -188,7 +188,11 @@ def test_after_a_preparation_the_server_is_down_without_any_run_of_pip(machine, 
     assert machine.calls() == ["stop paxos-rsm", "daemon-reload", "start paxos-rsm"]
     program = machine.root / "opt/paxos-rsm"
     assert (program / "bin/new-script").read_text() == f"#!{program}/bin/python\n"
-    assert list(program.parent.glob("paxos-rsm.*")) == []
+
+    # The old program is deleted before the next restart, when no pause waits for that.
+    assert [each.suffix for each in program.parent.glob("paxos-rsm.*")] == [".replaced"]
+    machine.install("first", FIRST, "--prepare", *host, wheel)
+    assert [each.suffix for each in program.parent.glob("paxos-rsm.*")] == [".prepared"]
 
 
 @pytest.mark.parametrize(("name", "code"), [("other", 0), ("failing", 1)])
@@ -197,7 +201,7 @@ def test_a_preparation_of_other_code_or_a_failed_one_is_not_used(machine, name, 
     assert machine.calls() == ["pip install"]
     machine.install("first", FIRST, "--restart", machine.wheel("paxos_rsm"))
     assert machine.calls()[:2] == ["pip install", "stop paxos-rsm"]
-    assert list(machine.root.glob("opt/paxos-rsm.*")) == []
+    assert list(machine.root.glob("opt/paxos-rsm.prepared")) == []
 
 
 def test_only_a_restart_starts_or_reloads_a_service(machine):
@@ -321,8 +325,14 @@ def test_the_classes_of_objects_and_of_the_backup_job_are_imported_too(machine):
     assert "shop:Shop cannot" in machine.install("first", plan, "--restart", part="backup", code=1)
 
 
-def test_a_preparation_for_another_class_is_not_used(machine):
-    machine.install("first", replace(FIRST, state_machine="collections:Counter"), "--prepare")
+def test_a_preparation_is_used_only_for_the_same_class(machine):
+    package = os.path.basename(shutil.copy(machine.wheel("shop"), machine.folder / "first"))
+    plan = replace(FIRST, state_machine="collections:Counter", package=package)
+    machine.install("first", plan, "--prepare", "db1")
+    machine.install("first", plan, "--restart", "db1")
+    assert machine.calls() == ["stop paxos-rsm", "daemon-reload", "start paxos-rsm"]
+
+    machine.install("first", plan, "--prepare")
     machine.install("first", replace(FIRST, state_machine="shop:Shop"), "--restart", code=1)
     assert machine.calls() == []
 
