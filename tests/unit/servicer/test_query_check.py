@@ -1,12 +1,11 @@
 """A query cannot assign or resize an attribute of a declared state."""
 
 from functools import cached_property
-from itertools import count
-from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.servicer.machine import query_check, undo
+from paxos_rsm.servicer.machine import query_check
+from paxos_rsm.servicer.machine.service_machine import local_state_of
 from paxos_rsm.servicer.messages.calls import decode_result
 from tests.support.vault import Vault, VaultLog, call_of
 
@@ -134,12 +133,21 @@ def test_an_assignment_is_taken_back_even_without_the_undo(text):
     assert [log.ask(text), log.machine.digest()] == [FAILED, before]
 
 
-def test_a_method_rests_after_a_slow_undo(monkeypatch):
-    now_s = 0
-    monkeypatch.setattr(undo, "time", SimpleNamespace(monotonic=count().__next__))  # each undo takes a second
-    monkeypatch.setattr(query_check, "time", SimpleNamespace(monotonic=lambda: now_s))
-    log = filled(Writing)
-    assert [log.ask("remove"), log.ask("use_caches"), log.machine.hits] == [FAILED, FAILED, 0]
-    assert log.do("note") == "2"
-    now_s = query_check.REST_UNDOS
+@pytest.mark.parametrize("undo_s", [0.001, 0.04, 1])
+def test_a_burst_of_writing_queries_blocks_the_member_only_briefly(undo_s):
+    spent_s = []
+
+    class Slow(Writing):
+        def work(self, context):
+            spent_s.append(undo_s)
+
+    log = filled(Slow)
+    log.do("work")
+    log.undo_log.note_repeated = lambda: None  # so each undo repeats that step
+    spent_s.clear()
+    local_state_of(log.machine).clock = lambda: sum(spent_s)
+    assert {log.ask("remove") for _ in range(200)} == {FAILED}
+    assert sum(spent_s) <= 0.06 + undo_s
+    assert [log.ask("use_caches"), log.machine.hits, log.do("note")] == [FAILED, 0, "2"]
+    spent_s.append(query_check.REST_UNDOS * sum(spent_s))
     assert log.ask("use_caches") == "2"
