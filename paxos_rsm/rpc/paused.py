@@ -1,4 +1,4 @@
-"""How callers learn that an upgrade keeps a service from executing their command."""
+"""How callers learn that an upgrade or an undo keeps a service from executing their command."""
 
 from paxos_rsm.errors import Unavailable
 
@@ -8,18 +8,19 @@ the same method that was undone. The sender repeats the command.
 
 It is ``STARTING`` of ``servicer/messages/calls.py``, for the layers that do not load a service's messages.
 """
+FIRST_RESEND_S = 0.005
+"""Seconds that a client waits if it has repeated such a command in vain. They double with each further refusal."""
 RESEND_S = 0.1
-"""Seconds after which a client repeats such a command."""
+"""Maximum seconds of that wait."""
 LAST_ATTEMPT_S = 0.25
-"""Minimum seconds left for that. With less, the result could come too late, and the outcome would be unknown."""
-PAUSED = "this call waits until every member runs the new code, or is removed"
-NOT_EXECUTED_IN_TIME = (
-    f"not executed: {PAUSED}. If no upgrade is in progress, other calls of its method keep raising exceptions"
+"""Minimum seconds left for a resend. With less, the result could come too late, and the outcome would be unknown."""
+PAUSED = "not executed: this call waits until every member runs the new code, or is removed"
+PAUSED_OR_UNDOING = (
+    "not executed: the service has deferred this call until its timeout. Either other calls of its method raise "
+    "exceptions, or an upgrade waits until every member runs the new code. The server log says which"
 )
+"""A client over the network gets the same result in both cases."""
 
 
-class ServicePaused(Unavailable):
-    """A pause has outlasted the timeout of a command, which was not executed."""
-
-    def __init__(self, message: str = f"not executed: {PAUSED}") -> None:
-        super().__init__(message)
+class CommandDeferred(Unavailable):
+    """A pause or a series of undos has outlasted the timeout of a command, which was not executed."""

@@ -13,7 +13,7 @@ import grpc
 
 from paxos_rsm.errors import ClientError
 from paxos_rsm.rpc.failures import ERRORS
-from paxos_rsm.rpc.paused import LAST_ATTEMPT_S, RESEND_S, ServicePaused
+from paxos_rsm.rpc.paused import LAST_ATTEMPT_S, RESEND_S, CommandDeferred
 from paxos_rsm.servicer.messages import calls
 from paxos_rsm.servicer.messages.schema import NO_PROTO_PLUS, UserMethod, find_method, wrong_message
 from paxos_rsm.wire.codes import StatusCode, StatusError
@@ -127,7 +127,7 @@ class ForwardedCall:
     ``NO_ANSWER``          the same call, as a waiting query
     a page of a stream     the page's next query, or the end after the last page
     "this is a command"    the same call, as a command
-    ``ServicePaused``      the same command, if the call has more time than a request
+    ``CommandDeferred``    the same command, if the call has more time than a request
     any other              the end, with this response or failure
     =====================  ===========================================================
     """
@@ -157,7 +157,7 @@ class ForwardedCall:
             while self._next:
                 try:
                     result = self._send()
-                except ServicePaused:
+                except CommandDeferred:
                     if self._outlasts_request():
                         continue
                     raise
@@ -168,7 +168,7 @@ class ForwardedCall:
             while self._next:
                 try:
                     result = await self._send()
-                except ServicePaused:
+                except CommandDeferred:
                     if self._outlasts_request():
                         continue
                     raise

@@ -6,10 +6,11 @@ from itertools import count, cycle
 
 import pytest
 
-from paxos_rsm.servicer.machine.service_machine import upgrades_of
+from paxos_rsm.servicer.machine import undo_log
+from paxos_rsm.servicer.machine.service_machine import parts_of, upgrades_of
 from paxos_rsm.wire.codes import RpcError
 from tests.stage import simulated, staged_cluster
-from tests.support.vault import Order, Vault
+from tests.support.vault import RAISED, Order, Vault, call_of, text_of
 
 pytestmark = [simulated, pytest.mark.slow]
 
@@ -66,3 +67,19 @@ async def test_the_backlog_stays_short_and_the_leader_stays():
         await asyncio.wait([failing])
         assert [await call(each, "Ask", "balances") for each in stages] == ["100 0"] * 3
         assert leader.promised == ballot
+
+
+async def test_a_client_gets_through_a_burst_of_failing_calls_in_time_and_in_order():
+    async with staged_cluster(3, Vault) as stages, stages[1].client(timeout_s=2) as client:
+        calls = [call_of("Do", text) for text in ["ruin", "note"] * 30]
+        results = await asyncio.gather(*map(client.submit, calls))
+        assert [text_of(each) for each in results[::2]] == [RAISED] * 30
+        assert [text_of(each) for each in results[1::2]] == [str(each) for each in range(1, 31)]
+
+
+async def test_a_server_times_the_steps_that_an_undo_would_repeat(monkeypatch):
+    monkeypatch.setattr(undo_log, "BYTES_PER_S", 1e18)  # any duration makes a dump due
+    async with staged_cluster(1, Vault) as (stage,):
+        for _ in range(10):
+            await call(stage, "Do", "note")
+        assert len(parts_of(stage.machine).steps.undo_log.steps) < 10
