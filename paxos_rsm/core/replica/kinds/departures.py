@@ -50,10 +50,20 @@ class Departures:
         me, route = self._node.me, self._node.route
         readers = [node for node, code in members.codes.items() if code.program]  # release 0.12.0 has none
         self._peers.send([Envelope(node, Stopping(is_reply=False)) for node in readers if node != me])
-        can_decide = len(members.voters & members.codes.keys()) >= members.quorum
-        has_other_leader = route is not None and route.leader not in readers
-        if not can_decide or not members.old_voters or has_other_leader:
+        # A route may still name a leader that has just left. Its successor will answer.
+        has_earlier_leader = route is not None and route.leader in members.codes.keys() - readers
+        if not self._can_decide(members) or not members.old_voters or has_earlier_leader:
             self._leave()
+
+    def _can_decide(self, members: Members) -> bool:
+        """Whether the connected voters could log a pause. Without a leader, they must elect one first."""
+        configuration = self._node.configuration
+        if configuration is None:
+            return False
+        needed = configuration.quorum.phase2
+        if self._node.route is None:
+            needed = max(needed, configuration.quorum.phase1)
+        return len(members.voters & members.codes.keys()) >= needed
 
     def grant(self) -> None:
         """As the leader, answers all requests."""
