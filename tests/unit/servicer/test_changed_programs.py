@@ -9,6 +9,7 @@ import pytest
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.machines.upgrade import FORMAT, ServicePhase
+from paxos_rsm.server.stop_timeout import STOP_TIMEOUT_S
 from tests.stage import simulated, until
 from tests.support.rollouts import call, phase, running
 from tests.support.till import ADD, GET, Entry, Till, stubs
@@ -161,6 +162,32 @@ async def test_the_only_member_refuses_changed_code_after_a_crash_until_its_auth
         assert await call(await members.start(0, vouched), GET) == 6
 
 
+@pytest.mark.parametrize("size", [1, 3])
+async def test_a_fix_starts_after_code_with_a_new_field_has_failed_before_its_first_snapshot(
+    size, monkeypatch
+):
+    class Failing(Single):
+        calls: int = 0
+
+        def factor(self):
+            raise ImportError("rates")
+
+    class Fixed(Single):
+        code_version = 2
+        oldest_compatible_version = 1
+        calls: int = 0
+
+    async with running(Single, size) as members:
+        monkeypatch.setattr(type(members[0].loop.replica.snapshot_policy), "timed_out", lambda *_: None)
+        await roll(members, Failing)
+        await call(members[0], ADD, 1, timeout_s=1)
+        await until(lambda: all(each.loop.failed.done() for each in members))
+        for index in range(size):
+            await members.deploy(index, Fixed)
+        await until(lambda: all(terms(each).version == 2 for each in members))
+        assert [await call(each, GET) for each in members] == [6] * size
+
+
 async def test_changed_code_whose_load_drops_data_needs_a_version():
     class Forgetful(Till):
         def dump(self):
@@ -222,6 +249,32 @@ async def test_a_stop_pauses_the_service_only_while_the_others_cannot_go_on():
         assert phase(members[0]) is PAUSED
         await members.start(2, Single)
         assert await call(members[2], ADD, 1, timeout_s=5) == 6
+
+
+async def test_a_stopping_leader_pauses_the_service_if_too_few_remain_for_an_election():
+    async with running(Single, phase2_quorum=1) as members:
+        await members[2].server.stop()
+        await until(lambda: members[2].node.me not in members[0].node.links)
+        await members[0].server.stop()
+        assert phase(members[0]) is PAUSED
+
+
+@pytest.mark.parametrize("gap_s", [0, 0.005, 0.02])
+async def test_members_that_stop_just_after_their_leader_wait_for_the_next_one(gap_s):
+    async with running(Single) as members:
+        await members[0].server.stop(0)  # without a hand-over
+        await asyncio.sleep(gap_s)
+        await asyncio.gather(members[1].server.stop(0), members[2].server.stop(0))
+        assert PAUSED in map(phase, members)
+
+
+async def test_a_member_with_a_long_election_timeout_stops_before_its_process_gives_up():
+    async with running(Single, election_timeout_ms=5000) as members:
+        now = asyncio.get_running_loop().time
+        members[0].loop.replica.policy.receive = lambda *_: None
+        began = now()
+        await members[1].server.stop()
+        assert now() - began < STOP_TIMEOUT_S
 
 
 async def test_a_member_stops_at_once_without_a_quorum_and_soon_without_an_answer():
