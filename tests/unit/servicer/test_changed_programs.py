@@ -10,7 +10,7 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.machines.upgrade import FORMAT, ServicePhase
 from paxos_rsm.server.stop_timeout import STOP_TIMEOUT_S
-from tests.stage import simulated, until
+from tests.stage import simulated, staged_cluster, until
 from tests.support.rollouts import call, phase, running
 from tests.support.till import ADD, GET, Entry, Till, stubs
 
@@ -90,6 +90,18 @@ async def test_a_member_with_other_code_never_executes_a_command():
         await members.reach(SERVING, SERVING, BLOCKED)
         assert ("n3" in obstacle(members[0]), "name of the class" in obstacle(members[2])) == (True, True)
         assert await call(await members.deploy(2, Single), GET) == 6
+
+
+async def test_a_founder_with_an_earlier_version_stops_at_the_first_terms():
+    classes = iter([Bonus, Bonus, Single])
+
+    async def found():
+        async with staged_cluster(3, lambda: next(classes)()) as stages:
+            await until(lambda: all(phase(each) is SERVING for each in stages[:2]))
+            await until(lambda: stages[2].loop.failed.done() or phase(stages[2]) is SERVING)
+
+    with pytest.raises(MachineFailed, match="needs version 2"):
+        await found()
 
 
 async def test_new_members_that_disagree_leave_the_old_one_serving():
