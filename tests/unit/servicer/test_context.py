@@ -59,7 +59,7 @@ def test_in_format_1_a_query_has_trailers_and_the_log_says_how_commands_get_them
     till = noticed(Till(aborting([("a", "b")])), knows_format_2=False)
     assert decode_result(till.query(call_of(GET))).trailers
     assert "code_version" not in add(till)
-    assert "raise code_version" in caplog.text
+    assert "Upgrade all members" in caplog.text
 
 
 def test_the_bytes_of_a_failure_with_trailers_and_of_its_retry():

@@ -101,7 +101,7 @@ def test_different_digests_are_a_note_that_keeps_the_exit_code(findings):
     servers[0] = pb.ServerOverview(status=status)
     result = run("doctor")
     assert (result.exit_code, result.stdout) == (0, "Digests differ: the cluster with n1, n2\n")
-    assert all(word in result.stderr for word in ("note: ", "slots 3 to 9", "restore"))
+    assert all(word in result.stderr for word in ("note: ", "slots 3 to 9", "repair"))
     assert "\x1b" not in result.stderr
     as_json = shown("doctor")
     assert (as_json["problems"], [each["alert"] for each in as_json["notes"]]) == ([], ["PaxosStatesDiffer"])
