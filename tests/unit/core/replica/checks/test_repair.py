@@ -195,6 +195,26 @@ async def test_members_go_on_with_their_own_states_if_their_source_dies():
         assert await call(leader_of(stages[1:]), GET) == stages[1].machine.cents == stages[2].machine.cents
 
 
+async def test_followers_abandon_a_stalled_copy_if_their_source_gives_up_the_leadership():
+    """A leader whose disk hangs resigns, but stays connected."""
+    async with staged_cluster(3, Fees) as stages:
+        charge(stages, 1, 2, 3)
+        transfer = stages[0].loop.replica.transfer
+        send_part, served = transfer.send_part, set()
+
+        def send_only_the_start(to, slot, size, offset, data):
+            if not offset:
+                send_part(to, slot, size, offset, data[:10])
+                served.add(to)
+
+        transfer.send_part = send_only_the_start
+        await add(stages[0])
+        await until(lambda: len(served) == 2)
+        await stages[0].set_leader(False)
+        await asyncio.sleep(5)
+        assert await call(leader_of(stages[1:]), GET) in (102, 103)
+
+
 async def test_a_member_that_stops_during_a_copy_still_takes_its_last_snapshot():
     async with staged_cluster(2, Fees) as stages:
         charge(stages, 1, 2)
