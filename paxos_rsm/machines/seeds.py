@@ -11,6 +11,15 @@ SEED_BYTES = 16
 HALF_BYTES = SEED_BYTES // 2
 
 
+class SecretSeed(bytes):
+    """Keeps a seed out of tracebacks that show the values of variables, as those of loguru and Sentry do."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "<seed>"
+
+
 class SeededStateMachine:
     """A machine that needs seeds in its notices."""
 
@@ -34,4 +43,4 @@ def seed_in(timeouts: Sequence[Timeout]) -> bytes | None:
     """Returns the seed at the end of a notice, if it has one."""
     if not timeouts or timeouts[-1].timer != SEED:
         return None
-    return b"".join(each.armed.to_bytes(HALF_BYTES) for each in timeouts[-2:])
+    return SecretSeed(b"".join(each.armed.to_bytes(HALF_BYTES) for each in timeouts[-2:]))

@@ -1,16 +1,19 @@
 """Real members log a secret seed before they need one, and renew it."""
 
 import asyncio
+import traceback
 from itertools import count
 
-from paxos_rsm.core.replica.timing.notices import has_new_form
+import pytest
+
+from paxos_rsm.core.replica.timing.notices import Notices, has_new_form
 from paxos_rsm.core.replica.timing.seed_renewal import RENEWAL_S, SeedRenewal
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.seeds import SEED_BYTES, seed_in
 from paxos_rsm.servicer.machine.service_machine import parts_of
 from tests.stage import simulated, staged, staged_cluster, until
-from tests.support.lottery import SEED, TIME_MS, Lottery, drawn, of_format_2, seeded
-from tests.support.till import ADD, Entry
+from tests.support.lottery import SEED, TIME_MS, Lottery, drawn, of_format_2, seeded, set_time
+from tests.support.till import ADD, Entry, call_of
 
 
 class Clock:
@@ -56,6 +59,23 @@ def test_the_notice_that_begins_format_3_in_a_running_cluster_brings_the_seed():
     machine.time_out(notice, Position(2, 0))
     assert seed_of(machine) == seed_in(notice)
     assert drawn(machine, "time.time()") == str(TIME_MS / 1000)
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_the_variables_on_the_stack_of_a_step_do_not_show_the_seed(is_restored):
+    class Traced(Lottery):
+        def value_of(self, expression):
+            return str([repr(frame.f_locals) for frame, _ in traceback.walk_stack(None)])
+
+    machine = seeded(Traced())
+    if is_restored:
+        machine.restore(list(machine.snapshot()))
+    drawn(machine, cents=1)
+    set_time(machine, TIME_MS + 1)
+    in_command, in_deadline = (note.replace("\\", "") for note in machine.notes)
+    for shown in (in_command, in_deadline):
+        assert "'inputs'" in shown
+        assert repr(SEED)[2:-1].replace("\\", "") not in shown
 
 
 class Watched(Lottery):
@@ -107,3 +127,17 @@ async def test_an_idle_cluster_logs_no_seeds():
         await add(stage)
         await asyncio.sleep(5 * RENEWAL_S)
         assert [seed_of(stage.machine)] == seeds_in(stage.machine)
+
+
+@simulated
+async def test_a_restored_cluster_has_a_new_seed_before_any_session_can_send_a_command():
+    """So the backup's seed does not return if the notice before the first command is lost."""
+    async with staged(seeded(Lottery())) as stage, stage.client() as client:
+        notices = stage.loop.replica.notices
+
+        def unless_before_a_command(frames):
+            return ADD.encode() not in b"".join(frames) and Notices.must_precede(notices, frames)
+
+        notices.must_precede = unless_before_a_command
+        await client.submit(call_of(ADD))
+        assert seed_of(stage.machine) != SEED
