@@ -11,7 +11,7 @@ from paxos_rsm.core.replica.kinds.blockage import frames_in
 from paxos_rsm.lab.world.servers import CLIENT_PORT
 from paxos_rsm.machines.base import VERSION, NewForm
 from paxos_rsm.machines.pausing import logged_terms_of
-from paxos_rsm.machines.upgrade import ServicePhase
+from paxos_rsm.machines.upgrade import Event, ServicePhase, Switch
 from tests.campaigns.programs.journal import finish, idle_client, start_users
 from tests.campaigns.programs.journal_operator import WAIT_S, JournalOperator
 from tests.campaigns.programs.journal_service import (
@@ -34,9 +34,30 @@ SLOW_DELAY_S = 0.04
 class EditOperator(JournalOperator):
     def __init__(self, world, model):
         super().__init__(world, model, DECLARED_RELEASES, pause_timeout_ms=PAUSE_TIMEOUT_MS)
+        self._scanned_slot = 0
+        self._is_log_paused = False
 
     def judge(self, member):
         self.model.require(False, "changed code needs no operator", f"{member.name}: {member.refusal}")
+
+    def _look(self):
+        super()._look()
+        for member in self.members:
+            if member.replica:
+                self._scan(member.replica.node, logged_terms_of(member.service))
+
+    def _scan(self, node, terms):
+        """Reads the decided slots that no member has shown yet."""
+        for slot in range(max(self._scanned_slot, node.compacted_through) + 1, node.decided_through + 1):
+            self._scanned_slot = slot
+            frames = list(frames_in(node.entry_at(slot)))
+            entries = [entry for frame in frames for entry in terms.entries_in(frame.timeouts)]
+            for switch in (each for each in entries if isinstance(each, Switch)):
+                if switch.event is Event.RESUME and not self._is_log_paused:
+                    self.reached("a late switch")
+                self._is_log_paused = switch.event is Event.PAUSE
+                if self._is_log_paused and any(frame.commands for frame in frames):
+                    self.reached("a pause that shares a slot with commands")
 
     # ---- steps ---------------------------------------------------------------------------------------------
 
@@ -84,10 +105,10 @@ class EditOperator(JournalOperator):
                         return timeout
         raise AssertionError("the log has no terms")
 
-    async def _decide_late(self, offer):
-        """Logs an offer again, as when a new leader finds it among the votes of an earlier one."""
+    async def _decide_late(self, timeout):
+        """Logs an offer or a switch, as when a new leader finds it among the votes of an earlier one."""
         leader, *_ = await self._by_role()
-        leader.call(leader.replica.policy.propose, [timeouts_frame([offer])])
+        leader.call(leader.replica.policy.propose, [timeouts_frame([timeout])])
         await self.world.sleep(LINGER_S / 2)
 
     # ---- scenes --------------------------------------------------------------------------------------------
@@ -126,8 +147,13 @@ class EditOperator(JournalOperator):
         phases = {each.phase for each in self.members}
         self.model.require(phases == {ServicePhase.SERVING}, "a program changes only in a pause", phases)
 
-        *_, follower = await self._by_role()
-        await self._restart(follower, release)
+        leader, follower, _ = await self._by_role()
+        await self._decide_late(logged_terms_of(leader.service).resuming_timeout())
+        await follower.stop()
+        leader.call(leader.replica.node.hold_frames, True)  # so the pause shares its slot with commands
+        follower.start(release)
+        await self.world.sleep(LINGER_S / 2)
+        leader.call(leader.replica.node.hold_frames, False)
         await self._await_phase(follower, ServicePhase.PREPARED)
         await self._decide_late(offer)
         await self._restart(follower, self.newest_release)

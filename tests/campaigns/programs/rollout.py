@@ -9,10 +9,8 @@ import logging
 import re
 from contextlib import suppress
 
-from paxos_rsm.core.replica.kinds.blockage import frames_in
 from paxos_rsm.errors import ClientError
-from paxos_rsm.machines.pausing import logged_terms_of
-from paxos_rsm.machines.upgrade import Event, PauseStep, ServicePhase, Switch
+from paxos_rsm.machines.upgrade import PauseStep, ServicePhase
 from tests.campaigns.programs.journal import finish, start_users
 from tests.campaigns.programs.journal_operator import OLD_ENTRY, JournalOperator
 from tests.campaigns.programs.journal_service import (
@@ -68,8 +66,6 @@ class RolloutOperator(JournalOperator):
         self.needed_versions = set()
         """The versions for which blocked members have asked in this deployment."""
         self._was_blocked = set()
-        self._scanned_slot = 0
-        self._is_log_paused = False
         if len(self.members) == 5:
             self.reached("five members")
 
@@ -88,23 +84,8 @@ class RolloutOperator(JournalOperator):
                 self._was_blocked.add(start)
             elif member.phase is ServicePhase.PREPARED and start in self._was_blocked:
                 self.reached("a snapshot for a blocked member")
-            if member.replica:
-                self._scan(member.replica.node, logged_terms_of(member.service))
         if len({member.release for member in self.members if member.replica}) == 3:
             self.reached("three releases at once")
-
-    def _scan(self, node, terms):
-        """Reads the decided slots that no member has shown yet."""
-        for slot in range(max(self._scanned_slot, node.compacted_through) + 1, node.decided_through + 1):
-            self._scanned_slot = slot
-            frames = list(frames_in(node.entry_at(slot)))
-            entries = [entry for frame in frames for entry in terms.entries_in(frame.timeouts)]
-            for switch in (each for each in entries if isinstance(each, Switch)):
-                if switch.event is Event.RESUME and not self._is_log_paused:
-                    self.reached("a late switch")
-                self._is_log_paused = switch.event is Event.PAUSE
-                if self._is_log_paused and any(frame.commands for frame in frames):
-                    self.reached("a pause that shares a slot with commands")
 
     # ---- deploying -----------------------------------------------------------------------------------------
 

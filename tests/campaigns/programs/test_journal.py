@@ -1,4 +1,4 @@
-"""The programs ``journal`` and ``rollout`` reach their situations, and their model notices each broken rule."""
+"""The programs ``journal``, ``rollout`` and ``edits`` reach their situations, and their model notices broken rules."""
 
 import pytest
 
@@ -21,14 +21,15 @@ ROLLOUT_SITUATIONS = {
     *("five members", "a learner", "three releases at once", "going back", "the way out"),
     *("a snapshot for a blocked member", "a warning without a leader", "a refusal"),
     *("going back after the new code has begun", "a member with abandoned code"),
-    *("a late switch", "a pause that shares a slot with commands"),
 }
+EDIT_SITUATIONS = {"a late switch", "a pause that shares a slot with commands"}
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)  # the simulator ends a program that hangs
 @pytest.mark.parametrize(
-    ("program", "situations"), [("journal", SITUATIONS), ("rollout", ROLLOUT_SITUATIONS)]
+    ("program", "situations"),
+    [("journal", SITUATIONS), ("rollout", ROLLOUT_SITUATIONS), ("edits", EDIT_SITUATIONS)],
 )
 def test_a_few_seeds_reach_every_situation(program, situations):
     missing = set(situations)
