@@ -109,7 +109,7 @@ async def test_new_members_that_disagree_leave_the_old_one_serving():
         await members.deploy(1, Double)
         await members.deploy(2, Triple)
         assert await call(members[0], ADD, 1, timeout_s=5) == 6
-        assert "n2 and n3 differ" in obstacle(members[0])
+        assert "that of n3 differs from that of n2" in obstacle(members[0])
 
 
 async def test_no_terms_begin_while_only_one_member_has_their_state():
@@ -123,7 +123,7 @@ async def test_no_terms_begin_while_only_one_member_has_their_state():
         await members.deploy(0, Double)
         await members.reach(PREPARED, PREPARED, BLOCKED)
         await asyncio.sleep(10)
-        assert (terms(members[0]).serial, "Wait until n3" in obstacle(members[0])) == (0, True)
+        assert (terms(members[0]).serial, "Wait for n3" in obstacle(members[0])) == (0, True)
         del members[2].loop.replica.transfer.want
         await members.reach(SERVING, SERVING, SERVING)
         assert await call(members[2], ADD, 1) == 8
@@ -287,6 +287,28 @@ async def test_a_member_with_a_long_election_timeout_stops_before_its_process_gi
         began = now()
         await members[1].server.stop()
         assert now() - began < STOP_TIMEOUT_S
+
+
+async def test_the_pause_of_a_stop_ends_although_a_member_returns_with_new_code_while_another_is_down():
+    async with running(Single) as members:
+        await members[2].server.stop()
+        await members.deploy(1, Double)
+        assert await call(members[0], ADD, 1, timeout_s=10) == 6
+
+
+async def test_doctor_names_the_odd_member_at_once_if_no_code_can_serve():
+    async with running(Single) as members:
+        for index, cls in enumerate([Double, Triple, Double]):
+            await members.deploy(index, cls)
+        await members.reach(PREPARED, PREPARED, PREPARED)
+        await until(lambda: all("n2 differs from that of n1, n3" in obstacle(each) for each in members))
+        [problem] = [each for each in (await members.overview()).problems if each.critical]
+        assert "n2 differs" in problem.text
+
+
+async def test_a_declared_state_may_list_its_local_modules():
+    async with running(type("Local", (Single,), {"local_modules": ["json"]}), size=1) as members:
+        assert b"local_modules" not in members[0].machine.dump()
 
 
 async def test_a_member_stops_at_once_without_a_quorum_and_soon_without_an_answer():
