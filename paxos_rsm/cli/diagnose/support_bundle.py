@@ -81,13 +81,16 @@ async def cluster_files(
     return files | {f"metrics/{name}.txt": text for name, text in zip(endpoints, metrics, strict=True)}
 
 
-def machine_files(problems: Iterable[pb.Problem]) -> dict[str, bytes]:
+def machine_files(
+    problems: Iterable[pb.Problem], servers: Sequence[pb.ServerOverview] = ()
+) -> dict[str, bytes]:
     """Returns the findings of the doctor, and the versions of what is installed here."""
     versions = {"paxos-rsm": __version__, "python": platform.python_version(), "system": platform.platform()}
     for package in PACKAGES:
         with suppress(PackageNotFoundError):
             versions[package] = version(package)
-    return {"problems.json": _json([_plain(each) for each in problems]), "versions.json": _json(versions)}
+    shown = [_plain(_without_errors(each, servers)) for each in problems]
+    return {"problems.json": _json(shown), "versions.json": _json(versions)}
 
 
 def log_files(files: Iterable[Path]) -> dict[str, bytes]:
@@ -144,7 +147,7 @@ def _endpoints_by_name(overview: pb.OverviewResponse, endpoints_option: Sequence
 
 
 def _without_keys(overview: pb.OverviewResponse) -> dict[str, Any]:
-    """Leaves out the names and values of locks and elections, and the keys of slow and frequent requests."""
+    """Leaves out the names and values of locks and elections, the keys of slow and frequent requests, and errors."""
     kept = pb.OverviewResponse()
     kept.CopyFrom(overview)
     for queue in kept.queues:
@@ -157,7 +160,23 @@ def _without_keys(overview: pb.OverviewResponse) -> dict[str, Any]:
             slow.ClearField("range_end")
         for busy in server.busy_keys:
             busy.ClearField("key")
+        if server.snapshot_error:
+            server.snapshot_error = "(left out)"
+        if server.status.not_compared:
+            server.status.not_compared = "(left out)"
+    for problem in (*kept.problems, *kept.notes):
+        problem.CopyFrom(_without_errors(problem, overview.servers))
     return _plain(kept)
+
+
+def _without_errors(problem: pb.Problem, servers: Sequence[pb.ServerOverview]) -> pb.Problem:
+    """Leaves out why a state cannot be saved or hashed, because that names its keys."""
+    kept = pb.Problem()
+    kept.CopyFrom(problem)
+    for server in servers:
+        for error in filter(None, (server.snapshot_error, server.status.not_compared)):
+            kept.text = kept.text.replace(error, "(left out)")
+    return kept
 
 
 async def _metrics(endpoint: str, timeout_s: float) -> bytes:

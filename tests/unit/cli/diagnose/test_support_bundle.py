@@ -66,6 +66,19 @@ def test_a_bundle_omits_user_data_and_records_why_a_server_refused(server):
     assert f"metrics/{server.endpoint}.txt" in files
 
 
+def test_a_bundle_omits_the_key_of_a_value_that_cannot_be_saved(server):
+    server.tap.says("Settings", (StatusCode.UNIMPLEMENTED, "Method not found!"))
+    error = "self.tags['hidden'] is a field of a message"
+    failing = pb.ServerOverview(
+        snapshot_error=error, status=pb.StatusResponse(not_compared=f"it raised {error}")
+    )
+    problem = pb.Problem(text=f"n1 cannot take a snapshot: {error}")
+    overview = pb.OverviewResponse(servers=[failing], problems=[problem], notes=[problem])
+    files = asyncio.run(cluster_files(overview, [server.endpoint], 10)) | machine_files([problem], [failing])
+    assert [name for name, data in files.items() if b"hidden" in data] == []
+    assert b"cannot take a snapshot" in files["problems.json"]
+
+
 def test_a_bundle_replaces_an_earlier_one(tmp_path):
     for data in (b"first", b"second"):
         write_bundle(tmp_path / "case.tar.gz", {"a/b.txt": data})
