@@ -135,9 +135,10 @@ def test_different_states_change_the_exit_code_only_with_different_results(start
     asyncio.run(asyncio.sleep(20))
     found = json.loads((result := run("doctor", "-w", "json")).stdout)
     alerts = {key: [each["alert"] for each in found.get(key, ())] for key in ("notes", "problems")}
-    assert [key for key in alerts if "PaxosStatesDiffer" in alerts[key]] == [
-        "problems" if is_answered else "notes"
-    ]
+    if is_answered:  # the two followers have copied the leader's state, and stand by
+        assert alerts["problems"] == ["PaxosReplicasDiffer"] * 2
+    else:
+        assert (alerts["problems"], "PaxosStatesDiffer" in alerts["notes"]) == ([], True)
     assert result.exit_code == code, found
 
 
