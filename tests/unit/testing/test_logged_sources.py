@@ -88,6 +88,13 @@ def test_a_value_that_still_differs_is_named(value_of, cause):
         add(ServiceTester(lambda: Storing(value_of)))
 
 
+def test_a_uuid_from_the_systems_generator_is_named():
+    """time-machine turns that generator off while it travels, but other libraries may turn it on again."""
+    generator = pytest.importorskip("_uuid")
+    with pytest.raises(AssertionError, match="uuid4"):
+        add(ServiceTester(lambda: Storing(lambda: generator.generate_time_safe())))
+
+
 @dataclass
 class Shelf:
     tags: set[str] = field(default_factory=set)
