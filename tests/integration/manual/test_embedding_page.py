@@ -120,7 +120,10 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
                 )
                 services.restart(leaders[0].name, number)
 
-            # Changed code starts only after a clean stop.
+            # A rolling change of a raw state machine needs a higher version.
+            edit(
+                reader.folder / "outbox.py", "(SimpleMachine):\n", "(SimpleMachine):\n    code_version = 2\n"
+            )
             edit(reader.folder / "outbox.py", 'verb == "sent"', 'verb in ("sent", "withdraw")')
             edit(reader.folder / "service.py", '"fork"', '"spawn"')
             for name in STARTS:

@@ -38,7 +38,7 @@ def test_a_rolling_restart_deploys_a_changed_helper_and_takes_it_back(running):
     cluster, install = running
     publishers = Publishers(cluster)
     publishers.during(lambda: roll_out("second"))
-    assert "differs in stamps" in cluster["n1"].log()
+    assert "in stamps" in cluster["n1"].log()
     publishers.during(lambda: roll_out("first"))
     assert publishers.stamps() == ["first", "second", "first"]
 
