@@ -109,7 +109,7 @@ async def test_new_members_that_disagree_leave_the_old_one_serving():
         await members.deploy(1, Double)
         await members.deploy(2, Triple)
         assert await call(members[0], ADD, 1, timeout_s=5) == 6
-        assert "that of n3 differs from that of n2" in obstacle(members[0])
+        assert "n3 and the others (n2)" in obstacle(members[0])
 
 
 async def test_no_terms_begin_while_only_one_member_has_their_state():
@@ -301,9 +301,9 @@ async def test_doctor_names_the_odd_member_at_once_if_no_code_can_serve():
         for index, cls in enumerate([Double, Triple, Double]):
             await members.deploy(index, cls)
         await members.reach(PREPARED, PREPARED, PREPARED)
-        await until(lambda: all("n2 differs from that of n1, n3" in obstacle(each) for each in members))
+        await until(lambda: all("n2 and the others (n1, n3)" in obstacle(each) for each in members))
         [problem] = [each for each in (await members.overview()).problems if each.critical]
-        assert "n2 differs" in problem.text
+        assert "between n2 and" in problem.text
 
 
 async def test_a_declared_state_may_list_its_local_modules():
