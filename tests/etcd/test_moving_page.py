@@ -1,4 +1,4 @@
-"""The commands in docs/integrate/from-etcd.md work, in their order, with addresses of this machine."""
+"""The commands in docs/operate/etcd.md work, in their order, with addresses of this machine."""
 
 import re
 import shutil
@@ -52,7 +52,7 @@ def test_the_commands_move_a_cluster_from_etcd_and_back(terminal: Terminal, tmp_
         (
             (save, restore), (follow,), (serve,), (disarm,),
             save_for_etcd, (follow_to_etcd,), (serve_etcd,),
-        ) = (typed(here(block.text)) for block in blocks("docs/integrate/from-etcd.md"))  # fmt: skip
+        ) = (typed(here(block.text)) for block in blocks("docs/operate/etcd.md"))  # fmt: skip
         put, get = (f"etcdctl --endpoints {here('127.0.1.9:2379')} {words}" for words in ("put a 1", "get a"))
         for number, name in enumerate(NAMES, 1):
             (tmp_path / f"{name}.toml").write_text(here(SERVER.format(name=name, number=number)))

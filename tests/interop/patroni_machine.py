@@ -1,4 +1,4 @@
-"""The three machines of docs/integrate/patroni.md, as processes on three loopback addresses of this machine.
+"""The three machines of the guide to Patroni, as processes on three loopback addresses of this machine.
 
 They have the files of the page. Only addresses, ports and directories differ, and Patroni looks more often.
 """
@@ -29,8 +29,11 @@ from tests.integration.waiting import eventually
 from tests.interop.programs import patroni, postgresql
 from tests.manual import Block, blocks
 
-PAGE = "docs/integrate/patroni.md"
-THREE_MACHINES = "docs/operate/deploy.md"
+PAGE = "docs/operate/kubernetes-and-patroni.md"
+SECTION = "## Patroni"
+SET_UP = "paxos-rsm setup db1=10.0.0.1 db2=10.0.0.2 db3=10.0.0.3"
+AS_ADMIN = ". paxos/admin.env"
+ENABLE_ACCESS_CONTROL = "paxos-rsm user add root --no-password; paxos-rsm auth enable"
 NETWORK = "10.0.0."
 SETTINGS = "/etc/patroni/patroni.yml"
 DATABASES = "/var/lib/postgresql"
@@ -226,8 +229,7 @@ def _set_up(machines: Sequence[Machine], terminal: Terminal) -> None:
     postgres = user() or getpass.getuser()
     shutil.chown(terminal.folder, postgres)
     first = machines[0]
-    _, write, _, _, add_users, *_ = (typed(first.here(block.text)) for block in blocks(THREE_MACHINES))
-    terminal.type(f"{write[0]} {first.port_options}")
+    terminal.type(f"{first.here(SET_UP)} {first.port_options}")
     for machine in machines:
         # In place of install.sh, which needs root.
         written = terminal.folder / "paxos" / machine.name
@@ -240,15 +242,15 @@ def _set_up(machines: Sequence[Machine], terminal: Terminal) -> None:
         shutil.chown(databases, postgres)
         machine.start_server()
     eventually(
-        lambda: not terminal.run(write[1], "paxos-rsm endpoint health --cluster")[0], "healthy servers"
+        lambda: not terminal.run(AS_ADMIN, "paxos-rsm endpoint health --cluster")[0], "healthy servers"
     )
-    terminal.type(write[1], *add_users, *typed(add_user), "cp paxos/certs/patroni.* .")
+    terminal.type(AS_ADMIN, ENABLE_ACCESS_CONTROL, *typed(add_user), "cp paxos/certs/patroni.* .")
     for machine in machines:
         terminal.type(*typed(machine.here(install).replace("-o postgres", f"-o {postgres}")))
-        for block in blocks(PAGE):
+        for block in blocks(PAGE, SECTION):
             if block.file:
                 machine.save(block)
-    setting = f"{write[1]}; export PAXOS_RSM_CERT=patroni.crt PAXOS_RSM_KEY=patroni.key"
+    setting = f"{AS_ADMIN}; export PAXOS_RSM_CERT=patroni.crt PAXOS_RSM_KEY=patroni.key"
     terminal.type(setting, "paxos-rsm put /service/trial 1", "paxos-rsm del /service/trial")
     assert "permission denied" in terminal.run(setting, "paxos-rsm put other 1")[1]
 
@@ -273,7 +275,7 @@ def primary(machines: Sequence[Machine]) -> Machine | None:
 
 def commands() -> list[str]:
     """Returns the commands of the page, without the files."""
-    return [block.text for block in blocks(PAGE) if not block.file]
+    return [block.text for block in blocks(PAGE, SECTION) if not block.file]
 
 
 def _descendants(pid: int) -> set[int]:

@@ -1,4 +1,4 @@
-"""docs/integrate/patroni.md, as written: PostgreSQL on three machines, and the move from Patroni's raft mode."""
+"""docs/operate/kubernetes-and-patroni.md, as written: PostgreSQL on three machines, and the move from raft mode."""
 
 from collections.abc import Iterator
 from contextlib import closing

@@ -20,7 +20,7 @@ TIMEOUT_S = 180
 
 @pytest.fixture
 def machines(tmp_path: Path) -> Iterator[list[Machine]]:
-    """The three machines of docs/integrate/patroni.md, switched off. Their logs stay in ``tmp_path``."""
+    """The three machines of the guide to Patroni, switched off. Their logs stay in ``tmp_path``."""
     with three_machines(tmp_path) as made:
         for machine in made:
             machine.kill()

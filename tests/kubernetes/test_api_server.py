@@ -201,7 +201,7 @@ def test_a_store_that_halves_its_history_does_not_disturb_the_compactor(tmp_path
 
 @pytest.mark.skipif(etcd_path() is None, reason=f"etcd is not installed; {HOW_TO_INSTALL}")
 def test_a_cluster_moves_from_an_external_etcd_while_it_is_used(tmp_path):
-    """The steps of docs/integrate/from-etcd.md."""
+    """The steps of docs/operate/etcd.md."""
     with closing(ApiServer(tmp_path)) as api, RealEtcd() as etcd, closing(LocalCluster(3)) as cluster:
         api.start(etcd.endpoints)
         writers = [Writer(api, kind, "a") for kind in KINDS]

@@ -1,4 +1,4 @@
-"""The commands in docs/integrate/kubernetes.md work with the real kubeadm and API server, on simulated machines."""
+"""The manual's commands for Kubernetes work with the real kubeadm and API server, on simulated machines."""
 
 import json
 import re
@@ -19,6 +19,8 @@ from tests.manual import ROOT, blocks
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
+PAGE = "docs/operate/kubernetes-and-patroni.md"
+
 
 def here(text):
     """Replaces the page's addresses by those of the test, where the switch has the first one."""
@@ -29,11 +31,11 @@ def here(text):
     STATIC_POD, ADD_USER, EXTERNAL, BACKUP,
     STOP_KUBERNETES, STOP_STORE, RESTORE, START,
     UPLOAD, CHANGE_IMAGE,
-) = (here(block.text) for block in blocks("docs/integrate/kubernetes.md"))  # fmt: skip
+) = (here(block.text) for block in blocks(PAGE, end="## Patroni"))  # fmt: skip
 RECOMMENDED = " ".join(
     re.findall(
         r"^\| `(--\S+ .+?)`",
-        (ROOT / "docs/integrate/kubernetes.md").read_text(encoding="utf-8"),
+        (ROOT / PAGE).read_text(encoding="utf-8"),
         re.MULTILINE,
     )
 ).split()

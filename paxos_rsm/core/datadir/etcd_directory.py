@@ -31,7 +31,7 @@ def refuse_etcd_directory(files: FileSystem, directory: str) -> None:
         if has_log or "db" in _names(files, f"{member}/snap"):
             raise DirectoryUnusable(
                 f"{directory} has the data of an etcd, which paxos_rsm does not use in place. Give --data-dir another "
-                f"directory, and move the data as docs/integrate/from-etcd.md says: `paxos-rsm snapshot restore` "
+                f"directory, and move the data as docs/operate/etcd.md says: `paxos-rsm snapshot restore` "
                 f"takes a backup of etcd, or {member}/snap/db of a stopped one"
             )
 

@@ -114,7 +114,7 @@ def test_the_units_are_valid(tmp_path):
     if analyze is None:
         pytest.skip("systemd-analyze is missing, so the units are NOT tested: apt-get install -y systemd")
     units = {unit.name: unit.read_text() for unit in UNITS.glob("*.service")}
-    for page in ("docs/build/web-applications.md", "docs/integrate/patroni.md"):
+    for page in ("docs/build/web-applications.md", "docs/operate/kubernetes-and-patroni.md"):
         units |= {Path(each.file).name: each.text for each in blocks(page) if each.file.endswith(".service")}
     for name, text in units.items():
         # It must find the program.

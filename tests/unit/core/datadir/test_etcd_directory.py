@@ -21,7 +21,7 @@ def etcd(tmp_path):
 @pytest.mark.parametrize("inner", ["", "member", "member/snap", "member/wal"])
 def test_each_folder_of_an_etcd_is_refused(etcd, inner):
     said = refusal(DirectoryUnusable, refuse_etcd_directory, RealFiles(), str(etcd / inner))
-    assert "docs/integrate/from-etcd.md" in said
+    assert "docs/operate/etcd.md" in said
     assert f"{etcd}/member/snap/db" in said
 
 
@@ -34,8 +34,8 @@ def test_a_directory_that_we_use_already_and_other_folders_are_accepted(etcd):
 
 
 def test_every_command_refuses_an_etcd_directory_and_writes_nothing(etcd):
-    assert "from-etcd.md" in refused("verify", str(etcd), code=3)
-    assert "from-etcd.md" in refused("server", "--data-dir", str(etcd), "--force-new-cluster", code=1)
+    assert "operate/etcd.md" in refused("verify", str(etcd), code=3)
+    assert "operate/etcd.md" in refused("server", "--data-dir", str(etcd), "--force-new-cluster", code=1)
     with pytest.raises(DirectoryUnusable, match=r"from-etcd\.md"):
         restore_directory(RealFiles(), etcd, None, name="n1", member_id=1, cluster_id_of=None, draw_bits=None)
     assert [each.name for each in etcd.iterdir()] == ["member"]
