@@ -1,4 +1,4 @@
-"""A front for the bank that checks each caller's token. See docs/build/grpc-front.md.
+"""A front for the bank that checks each caller's token. See docs/reference/services.md#fronts.
 
 With the bank running, in this directory::
 

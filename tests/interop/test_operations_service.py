@@ -17,7 +17,6 @@ from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 from tests.interop.processes import run
 from tests.interop.programs import ROOT, google_python
-from tests.manual import all_blocks
 from tests.support.protos import compiled, generate
 
 JOBS = """
@@ -35,8 +34,28 @@ service Library {
 }
 message Book { string name = 1; string title = 2; int64 created_ms = 3; }
 """
-COMPLETION = """
-class Complete(Reading, Creating):
+LIBRARY_CODE = """
+from uuid import uuid4
+
+from google.rpc import code_pb2, error_details_pb2, status_pb2
+from grpc_status import rpc_status
+from library_pb2 import Book
+from library_pb2_grpc import LibraryServicer
+from paxos_rsm.grpcio import ServiceMachine, no_side_effects
+
+class Library(ServiceMachine, LibraryServicer):
+    @no_side_effects
+    def GetBook(self, request, context):
+        return self.books[request.name]
+    def CreateBook(self, request, context):
+        if not request.title:
+            status = status_pb2.Status(code=code_pb2.INVALID_ARGUMENT, message="the title is empty")
+            violation = {"field": "title", "description": "is required"}
+            status.details.add().Pack(error_details_pb2.BadRequest(field_violations=[violation]))
+            context.abort_with_status(rpc_status.to_status(status))
+        book = Book(name=f"books/{uuid4()}", title=request.title, created_ms=self.time_ms)
+        self.books[book.name] = book
+        return book
     def __init__(self):
         self.books = {}
     def dump(self):
@@ -64,19 +83,15 @@ async def test_googles_client_uses_operations_through_a_killed_leader(tmp_path):
     assert ended.code == 0, ended.output
 
 
-@pytest.mark.manual
-def test_the_library_of_the_manual_runs(tmp_path):
-    page = (ROOT / "docs/reference/services.md").read_text(encoding="utf-8")
-    reading, creating = [each.text for each in all_blocks(page) if "class Library(" in each.text]
-    code = [reading, "Reading = Library", creating, "Creating = Library", COMPLETION]
-    (tmp_path / "library.py").write_text("\n".join(code))
+def test_a_command_aborts_with_googles_error_details(tmp_path):
+    (tmp_path / "library.py").write_text(LIBRARY_CODE)
     (tmp_path / "library.proto").write_text(LIBRARY)
     generate(tmp_path)
     stub, book = compiled("library", LIBRARY).LibraryStub, import_module("library_pb2").Book
 
     environment = {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     command = [google_python(), *server_command()[1:]]
-    with LocalCluster(3, machine="library:Complete", environment=environment, command=command) as cluster:
+    with LocalCluster(3, machine="library:Library", environment=environment, command=command) as cluster:
         library, began_ms = stub(ServiceChannel(cluster.client(timeout_s=TIMEOUT_S))), time.time() * 1000
         books = [library.CreateBook(book(title="Emma")) for _ in range(2)]
         assert len({UUID(each.name.removeprefix("books/")) for each in books}) == 2

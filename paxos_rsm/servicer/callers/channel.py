@@ -48,7 +48,11 @@ class ServiceChannel:
     command waits out the pause of an upgrade within that time, or else fails with UNAVAILABLE.
 
     A streaming method returns a generator. The stream begins when you first read it, and ends when you close it. If its
-    member fails, it continues at another one. After a restore from a backup, it fails with ABORTED.
+    member fails, it continues at another one. After a restore from a backup, it fails with ABORTED. If no member
+    answers for about 15 s, it fails with UNAVAILABLE. A larger timeout of the client extends that.
+
+    Unlike a grpcio channel, it has no ``close``, ``future``, ``with_call``, ``compression`` or ``wait_for_ready``. For
+    mypy, cast it to ``grpc.Channel`` or ``grpc.aio.Channel``.
 
     :param client: a Client, which you close yourself. With an AsyncClient or an embedded Server, await the calls.
     :param metadata_keys: the metadata that calls may carry, besides ``idempotency-key``. Metadata is written to the

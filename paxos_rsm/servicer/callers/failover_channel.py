@@ -36,8 +36,15 @@ class FailoverChannel:
     only until its first response. A method with :func:`not_replicated` is never repeated for being slow. If a
     member is busy, each other member is tried once.
 
-    With blocking channels, unary methods have ``with_call``, streams have ``cancel``, and ``grpc.intercept_channel``
-    works.
+    Only keepalive notices a frozen member during a stream or a method with :func:`not_replicated`. For those, give
+    each channel the options ``grpc.keepalive_time_ms=5000``, ``grpc.http2.ping_timeout_ms=5000`` and
+    ``grpc.http2.max_pings_without_data=0``. Reuse the FailoverChannel, because it learns which methods are
+    not replicated from one refused attempt, which metrics and interceptors see as FAILED_PRECONDITION.
+
+    Unlike a grpcio channel, it has no ``close`` and no ``future``, and ignores ``wait_for_ready``. A stream has neither
+    ``code`` nor metadata. With blocking channels, unary methods have ``with_call``, streams have ``cancel``, and
+    ``grpc.intercept_channel`` works. Interceptors of the inner channels see each attempt. For mypy, cast it to
+    ``grpc.Channel``.
 
     :param channels: a grpcio channel to each service port or front. You close them yourself. With those of
         ``grpc.aio``, await the calls.

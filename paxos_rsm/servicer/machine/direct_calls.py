@@ -19,7 +19,7 @@ __tracebackhide__ = True  # pytest: show only the user's lines
 
 BYPASSES = (
     "a server runs this instance, so a direct call of {} would bypass the log. Call it through "
-    "ServiceChannel(server), or serve it with add_service_to_server (docs/build/grpc-front.md)"
+    "ServiceChannel(server), or serve it with add_service_to_server (docs/reference/services.md#fronts)"
 )
 
 _in_servers: WeakValueDictionary[int, object] = WeakValueDictionary()

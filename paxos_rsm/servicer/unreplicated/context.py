@@ -32,6 +32,10 @@ class CallContext(ServiceContext):
 
     It has all methods of ``grpc.ServicerContext`` except ``auth_context``, ``peer_identities`` and
     ``peer_identity_key``. Instead of those, use :func:`caller_of`.
+
+    Forward only chosen entries of :meth:`invocation_metadata` to another service. It has the caller's token and
+    idempotency key, and grpcio cannot send ``:caller``. If a generator's ``finally`` calls a stub, close that generator
+    with ``contextlib.closing``, because the garbage collector may run where the stub raises RuntimeError.
     """
 
     _OFFERS = "For the caller's identity, use caller_of. See paxos_rsm.grpcio.CallContext"

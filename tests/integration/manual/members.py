@@ -1,13 +1,18 @@
-"""Runs the three members of docs/build/upgrading-without-a-pause.md, for the pages on changed code."""
+"""Runs three members by hand, for the pages on changed code."""
 
 import json
 import signal
 
 from paxos_rsm import Client
 from tests.integration.manual.reader import Reader
-from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
-from tests.manual import blocks
+
+SCRIPT = """\
+exec paxos-rsm server --machine {machine} --name $1 --data-dir bank-$1 \\
+    --listen-client-urls http://127.0.0.1:$2 --listen-peer-urls http://127.0.0.1:$3 \\
+    --initial-cluster n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384
+"""
+PORTS = {"n1": "2379 2380", "n2": "2381 2382", "n3": "2383 2384"}
 
 
 class Operator(Reader):
@@ -15,11 +20,10 @@ class Operator(Reader):
 
     def __init__(self, folder, port, machine):
         super().__init__(folder, port)
-        script, _, starts, export = blocks("docs/build/upgrading-without-a-pause.md")[:4]
-        (folder / script.file).write_text(self.here(script.text).replace("bank:Bank", machine))
-        self.shell(export.text)
+        (folder / "member.sh").write_text(self.here(SCRIPT.format(machine=machine)))
+        self.shell("export PAXOS_RSM_ENDPOINTS=127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383")
         self.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
-        self.lines = {line.split()[2]: line for line in typed(self.here(starts.text))}
+        self.lines = {name: self.here(f"sh member.sh {name} {ports}") for name, ports in PORTS.items()}
         self.members = {}
 
     def apply(self, diffs, files):

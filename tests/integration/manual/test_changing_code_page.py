@@ -1,4 +1,4 @@
-"""Takes the bank through the versions of the two pages on changed code."""
+"""Takes the bank through the versions of the guide to changed code."""
 
 from contextlib import closing
 
@@ -7,16 +7,13 @@ import pytest
 from paxos_rsm.testing import PortHolder
 from tests.integration.manual.members import Operator
 from tests.integration.services.bank import FILES, copy_example
-from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
-from tests.manual import ROOT, all_blocks, blocks
+from tests.manual import ROOT, all_blocks
+from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
 
 PAUSE_PAGE = "docs/build/changing-code.md"
-PAGE = "docs/build/upgrading-without-a-pause.md"
-ALL_BLOCKS = all_blocks((ROOT / PAGE).read_text("utf-8"))
-(REPLAYS,) = (each.text for each in ALL_BLOCKS if each.language == "text")
 
 
 class BankOperator(Operator):
@@ -27,47 +24,7 @@ class BankOperator(Operator):
     def edit(self, *diffs):
         """Applies the diffs, and generates the modules."""
         self.apply(diffs, [self.folder / name for name in FILES])
-        self.shell(ALL_BLOCKS[1].text)
-
-
-@pytest.mark.timeout(600)
-def test_a_gated_fix_and_a_removed_field(tmp_path):
-    with PortHolder() as holder, closing(BankOperator(tmp_path, holder.take_row(6)[0])) as bank:
-        everyone = list(bank.lines)
-        bank.edit()
-        bank.start_members(*everyone)
-        bank.wait_for_members()
-        bank.console(ALL_BLOCKS[4].text)
-
-        *fix, refused = blocks(PAGE, begin="## Fix a command", end="## Remove a field")
-        eventually(bank.has_equal_states, "equal states")
-        with_old_code, with_new_code = (
-            typed(each.strip()) for each in REPLAYS.split("# install the new code")
-        )
-        bank.type(*with_old_code)
-        assert "Digest" in (tmp_path / "old.txt").read_text().splitlines()[-1]
-        bank.edit(*fix)
-        assert [("Warning" in line) for line in bank.changed_lines(with_new_code)] == [True]
-        gated = (tmp_path / "bank.py").read_text()
-        (tmp_path / "bank.py").write_text(gated.replace("self.cluster_version >= 2 and ", ""))
-        changed = bank.changed_lines(with_new_code)
-        assert (any("the name is empty" in line for line in changed), "Digest" in changed[-1]) == (True, True)
-        (tmp_path / "bank.py").write_text(gated)
-
-        bank.upgrade("n1", "n2")
-        assert '"cents": "10"' in bank.type(*typed(refused.text))
-        bank.upgrade("n3")
-        bank.wait_for_text("Cluster version: 2")
-        bank.console(refused.text)
-
-        retiring, dropped, *deleting, paid = blocks(
-            PAGE, begin="## Remove a field", end="## Raw state machines"
-        )
-        for version, diffs, calls in ((3, [retiring], dropped), (4, deleting, paid)):
-            bank.edit(*diffs)
-            bank.upgrade(*everyone)
-            bank.wait_for_text(f"Cluster version: {version}")
-            bank.console(calls.text)
+        generate(self.folder)
 
 
 @pytest.mark.timeout(600)
@@ -78,7 +35,7 @@ def test_an_upgrade_with_a_pause_and_the_way_back(tmp_path):
         bank.edit()
         bank.start_members(*bank.lines)
         bank.wait_for_members()
-        bank.console(ALL_BLOCKS[4].text)
+        bank.type("paxos-rsm call Bank Deposit name=ann cents=500", "paxos-rsm call Bank Deposit cents=5")
 
         earlier = (tmp_path / "bank.py").read_text()
         bank.edit(*changes)
