@@ -200,6 +200,42 @@ async def test_a_fix_starts_after_code_with_a_new_field_has_failed_before_its_fi
         assert [await call(each, GET) for each in members] == [6] * size
 
 
+@pytest.mark.parametrize(("remedy", "balance"), [(3, 7), (2, 6)])
+async def test_a_promise_that_is_left_from_an_earlier_upgrade_is_refused(remedy, balance):
+    gated = type("Gated", (Single,), {"code_version": 2, "oldest_compatible_version": 1})
+    leftover = type("Leftover", (Double,), {"code_version": 3, "oldest_compatible_version": 1})
+    base = Double if remedy == 3 else Single
+    corrected = type("Corrected", (base,), {"code_version": 3, "oldest_compatible_version": remedy})
+    async with running(Single) as members:
+        await roll(members, gated)
+        await until(lambda: all(terms(each).version == 2 for each in members))
+        with pytest.raises(MachineFailed, match=r"oldest_compatible_version is 1.*version 2"):
+            await members.deploy(0, leftover)
+        await members.start(0, gated)
+        await roll(members, corrected)
+        await until(lambda: all(terms(each).version == 3 for each in members))
+        assert await call(members[0], ADD, 1) == balance
+
+
+async def test_a_promise_covers_several_versions_if_the_log_has_them_all(monkeypatch):
+    class Failing(Single):
+        code_version = 2
+        oldest_compatible_version = 1
+
+        def factor(self):
+            raise ImportError("rates")
+
+    fixed = type("Fixed", (Single,), {"code_version": 3, "oldest_compatible_version": 1})
+    async with running(Single, size=1) as members:
+        monkeypatch.setattr(type(members[0].loop.replica.snapshot_policy), "timed_out", lambda *_: None)
+        await roll(members, Failing)
+        await call(members[0], ADD, 1, timeout_s=1)
+        await until(members[0].loop.failed.done)
+        assert terms(members[0]).version == 2
+        await members.deploy(0, fixed)
+        assert await call(members[0], GET) == 6
+
+
 async def test_changed_code_whose_load_drops_data_needs_a_version():
     class Forgetful(Till):
         def dump(self):
