@@ -1,6 +1,6 @@
 """A workload for ``examples/locks.py``: it draws commands and checks the answers.
 
-See docs/build/testing-programs.md.
+See docs/keys/testing.md.
 """
 
 from random import Random

@@ -1,6 +1,6 @@
 """A replicated lock service. When a lock is released, the client that has waited longest gets it.
 
-``examples/wrong_locks.py`` is the same with a bug. docs/build/testing-programs.md shows how ``simulate`` finds it.
+``examples/wrong_locks.py`` is the same with a bug. docs/keys/testing.md shows how ``simulate`` finds it.
 """
 
 import json

@@ -1,6 +1,6 @@
 """A lock service with a bug that ordinary tests do not find.
 
-docs/build/testing-programs.md shows how ``simulate`` finds it.
+docs/keys/testing.md shows how ``simulate`` finds it.
 The service works correctly on a single server. ``examples/locks.py`` is the same without the bug.
 """
 

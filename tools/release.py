@@ -11,7 +11,7 @@ from tools.checks.record import Outcome, Record
 from tools.checks.tree import RECORD, Tree, git, has_changes
 
 VERSION_FILE, CHANGELOG = Path("paxos_rsm/_version.py"), Path("CHANGELOG.md")
-EXAMPLE_PAGES = Path("docs/build/testing-programs.md"), Path("docs/operate/kubernetes-and-patroni.md")
+EXAMPLE_PAGES = (Path("docs/operate/kubernetes-and-patroni.md"),)
 """Pages whose examples show the current version. They must not mention it for any other reason."""
 LAST_RELEASE = re.compile(r'^RELEASE = "(.*)"$', re.MULTILINE)
 UNRELEASED = "## [Unreleased]\n"

@@ -1,4 +1,4 @@
-"""The examples of docs/build/recipes.md with real Flask, gunicorn, Celery workers (prefork) and Celery beat."""
+"""The examples of docs/keys/recipes.md with real Flask, gunicorn, Celery workers (prefork) and Celery beat."""
 
 from pathlib import Path
 

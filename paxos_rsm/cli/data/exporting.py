@@ -30,6 +30,9 @@ def export(settings: GlobalOptions, prefix: str, relative: bool) -> None:
       paxos-rsm export                                all keys
       paxos-rsm export app/ --relative | paxos-rsm import - --prefix copy/
 
+    In a key, a byte that is not UTF-8 becomes a JSON escape. `import` restores that byte, but tools such as jq replace
+    it. In Windows PowerShell, save the output with `Out-File -Encoding utf8`, because > writes UTF-16.
+
     If the export fails, its output is not valid JSON. An export is not a backup; use `snapshot save` for that.
     """
     if relative and not prefix.endswith("/"):

@@ -1,6 +1,6 @@
 """``simulate_program`` runs a whole asyncio program in a simulated world, once per seed.
 
-See docs/build/testing-programs.md.
+See docs/keys/testing.md.
 
 The servers, the client library and the program's own coroutines run unchanged. Clocks, network, disks and faults are
 simulated, and all random choices are drawn from the seed. So the same seed gives the same run.

@@ -1,4 +1,4 @@
-"""The table "When a client or a process ends" of docs/reference/locks.md."""
+"""The table "When a client or a process ends" of docs/reference/client.md."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""The configuration of freezegun that docs/build/testing-programs.md recommends."""
+"""The configuration of freezegun that docs/keys/testing.md recommends."""
 
 import sys
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/build/recipes.md while servers and holders are killed, and checks what the page promises.
+"""Runs the examples of docs/keys/recipes.md while servers and holders are killed, and checks what the page promises.
 
 Only the intervals differ from the page. The module ``myapp`` records each piece of work, and holds a file lock
 meanwhile. So the kernel decides whether two pieces overlap, and frees the file lock of a killed process.
@@ -17,7 +17,7 @@ from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import ROOT, blocks
 
-PAGE = "docs/build/recipes.md"
+PAGE = "docs/keys/recipes.md"
 EDITS = {'"schedule": 60': '"schedule": 0.3', "30 2 * * *": "* * * * * *", "0 * * * * ": ""}
 WEB_WORKERS = 4
 PARTITIONS = 12

@@ -1,4 +1,4 @@
-"""The Celery beat command of docs/build/recipes.md, with real Celery processes and a folder as their broker.
+"""The Celery beat command of docs/keys/recipes.md, with real Celery processes and a folder as their broker.
 
 The application reads its time from a file. So the tests decide when a task is due, and kill no beat while it sends.
 """

@@ -1,4 +1,4 @@
-"""The examples of docs/build/recipes.md, with real servers and gunicorn.
+"""The examples of docs/keys/recipes.md, with real servers and gunicorn.
 
 Flask and Celery are replaced by the little that the page uses of them. tests/interop runs the real ones.
 test_celery_beat.py and test_fastapi.py run the sections on Celery beat and FastAPI.

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.manual
 
 
 def test_callers_reach_only_the_running_instances_of_a_service(tmp_path):
-    ((_, _, commands),) = blocks("docs/build/recipes.md", begin="## Service discovery")
+    ((_, _, commands),) = blocks("docs/keys/recipes.md", begin="## Service discovery")
     with PortHolder() as holder, closing(Terminal(tmp_path)) as terminal:
         first, *_ = holder.take_row(6)
         one, two = (f"127.0.0.1:{port}" for port in holder.take(2))

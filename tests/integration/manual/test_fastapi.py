@@ -1,4 +1,4 @@
-"""The FastAPI recipe of docs/build/recipes.md and its variants, under uvicorn, while the leading server is killed."""
+"""The FastAPI recipe of docs/keys/recipes.md and its variants, under uvicorn, while the leading server is killed."""
 
 import re
 import subprocess

@@ -13,7 +13,7 @@ from paxos_rsm.testing import PortHolder, simulate
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
-from tests.manual import ROOT, all_blocks, blocks
+from tests.manual import ROOT, blocks
 
 pytestmark = pytest.mark.manual
 
@@ -46,30 +46,10 @@ def test_a_page_prints_what_it_shows(reader, page):
     assert reader.printed
 
 
-def test_the_guides_to_the_client_share_a_cluster(reader):
-    reader.read("docs/build/client.md")
-    assert reader.here(blocks("docs/start/tutorial.md")[1].text) in reader.cluster_output.read_text()
-    reader.read("docs/reference/client.md")
-    reader.read("docs/build/watches.md")
-    reader.read("docs/build/locks.md")
-    reader.read("docs/build/leaders.md")
-
-
 def test_the_pages_on_objects_share_a_cluster(reader):
     reader.read("docs/build/objects.md")
     reader.read("docs/reference/objects.md")
     assert "sold to anna" in reader.printed
-
-
-def test_the_command_line_prints_exactly_what_its_page_shows(reader):
-    """This includes standard error, and the order of all lines."""
-    for file, language, block in blocks("docs/build/command-line.md"):
-        if file:
-            (reader.folder / file).write_text(block)
-        elif language == "console":
-            assert reader.type(*typed(block)) == re.sub(r"(?m)^\$ .*\n", "", block)
-        else:
-            reader.shell(block)
 
 
 def test_the_example_workers_find_the_cluster_in_the_environment(reader):
@@ -87,21 +67,6 @@ def test_the_example_workers_find_the_cluster_in_the_environment(reader):
     assert "hello" in reader.type("python examples/scheduler.py anna hello")
     reader.start("python examples/scheduler.py")
     eventually(lambda: is_done("paxos-rsm call jobs of anna"), "result")
-
-
-def test_the_scripts(reader):
-    page = "docs/build/scripts.md"
-    reader.start_cluster("paxos-rsm cluster")
-    reader.read(page, end="## Run a command on each change")
-    script, watch, fetch = blocks(page, begin="## Run a command on each change")
-    [shown] = [each.text for each in all_blocks((ROOT / page).read_text("utf-8")) if each.language == "text"]
-    (reader.folder / script.file).write_text(script.text + fetch.text)
-    with Client(f"127.0.0.1:{reader.port}", timeout_s=60) as kv:
-        reader.environment["PAXOS_RSM_WATCH_REV"] = str(kv.put("app/mode", "fast").revision)
-        _, output = reader.start(watch.text)
-        eventually(lambda: output.read_text() == f"{shown}fast\n", "run of the script")
-        kv.put("app/binary", b"a\0b")
-        eventually(lambda: output.read_text().endswith("is now \na\0b\n"), "fetched value")
 
 
 def test_the_machines_of_the_guides_pass_the_simulator():
@@ -166,26 +131,3 @@ def test_the_slot_log(reader):
     reader.read("docs/operate/log.md")
     for text in ("put greeting (5 bytes)", "del stock/ --prefix", '"key_text": "greeting"'):
         assert text in reader.printed
-
-
-def test_the_simulators(reader):
-    """The program passes. The test of the locks finds a bug, as the page says, and its repetition writes a trace."""
-    page = blocks("docs/build/testing-programs.md", begin="## Simulate a program")
-    program, finding, repeating = (block.text for block in page)
-    (reader.folder / "test_locks.py").write_text(finding)
-    code, output = reader.run("python -m pytest -q test_locks.py")
-    assert code == 1
-    assert "SimulationFailed: examples.wrong_locks:Locks fails with seed" in output
-    (reader.folder / "repeat.py").write_text(f"from test_locks import *\n\n{repeating}")
-    assert reader.run("python repeat.py")[0] == 1
-    assert (reader.folder / "seed0.txt").exists()
-    sample = re.sub(r"seeds=\d+", "seeds=3", program)  # `make worlds` runs more of them
-    (reader.folder / "test_more.py").write_text(sample)
-    assert "1 passed" in reader.type("python -m pytest -q test_more.py")
-
-
-def test_the_fixtures_for_pytest(reader):
-    reader.read("docs/build/testing-programs.md", end="A server also has")
-    page = blocks("docs/build/testing-programs.md", begin="A server also has", end="## Simulate a program")
-    (reader.folder / "test_page.py").write_text("\n".join(block.text for block in page))
-    assert "6 passed" in reader.type("python -m pytest -q test_page.py")

@@ -30,7 +30,7 @@ def pytest_collection_modifyitems(items):
 
 
 def is_late_event_of_grpcio(context):
-    """Whether grpcio has tried to wake the closed event loop of an earlier test (docs/reference/transports.md)."""
+    """Whether grpcio has tried to wake the closed event loop of an earlier test (docs/reference/client.md#grpcio)."""
     return "PollerCompletionQueue" in context["message"] and isinstance(
         context.get("exception"), RuntimeError
     )

@@ -1,6 +1,6 @@
-"""The example in docs/build/testing-programs.md: its test fails with the printed output, and its fix passes.
+"""The example in docs/keys/testing.md: its test fails with the printed output, and its fix passes.
 
-``tests/integration/manual/test_reader.py`` runs all blocks, and ``tests/campaigns`` plays the program for longer.
+``tests/integration/manual/test_keys_pages.py`` runs all blocks, and ``tests/campaigns`` plays the program for longer.
 """
 
 import importlib
@@ -17,7 +17,7 @@ from paxos_rsm.testing import ProgramFailed, SimulationFailed, simulate, simulat
 pytestmark = pytest.mark.manual
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = (ROOT / "docs/build/testing-programs.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/keys/testing.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)```", PAGE, re.DOTALL)
 FIXED = ("what to do", "repeat it")
 
@@ -39,7 +39,7 @@ def page(tmp_path, monkeypatch):
 def shape(message):
     """Returns the parts of a message that are the same in every run."""
     lines = [line.removeprefix("E").strip() for line in message.splitlines()]
-    parts = [line for line in lines if re.match(r"(what broke|what to do|shown by|repeat it|with):", line)]
+    parts = [line for line in lines if re.match(r"(what broke|what to do|shown by|repeat it):", line)]
     return [line if line.startswith(FIXED) else line.partition(":")[0] for line in parts]
 
 
@@ -80,11 +80,3 @@ def test_the_fixed_machine_passes_and_its_workload_rejects_wrong_answers():
         workload.answered(b"acquire door bert", b"yours")
     with pytest.raises(AssertionError, match="the door is held by anna, not by bert"):
         workload.queried(b"door", b"bert")
-
-
-def test_the_code_on_the_page_is_that_of_the_examples():
-    sources = [path.read_text(encoding="utf-8") for path in (ROOT / "examples").glob("*lock*.py")]
-    found = [
-        text for _, kind, text in BLOCKS if kind == "python" and any(text in source for source in sources)
-    ]
-    assert [text.strip() for text in found] == ["self.holders[lock] = self.waiting[lock].pop(0)"]
