@@ -90,7 +90,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
         assert "ModuleNotFoundError" in reader.run("python -c 'import msgspec'")[1]
         reader.read("README.md")
-        assert reader.printed.endswith('{"n": 5}\n{"n":6}\n')
+        assert reader.printed.endswith('{"name":"ann","cents":"620"}\n')
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
@@ -102,7 +102,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
 @pytest.mark.timeout(3600)
 def test_the_ways_to_install_that_the_manual_names(tmp_path, monkeypatch):
     """From a clone, a git address and a wheel, each outside of this checkout. Requirements come from the index."""
-    text = (ROOT / "docs/start/install.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/index.md").read_text(encoding="utf-8")
     clone = tmp_path / "clone"
     run("git", "clone", "-q", ROOT, clone, cwd=tmp_path)
     run("make", "setup", "build", cwd=clone)
