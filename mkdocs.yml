@@ -8,7 +8,9 @@ validation:
   omitted_files: warn
   unrecognized_links: warn
   anchors: warn
-not_in_nav: /adr/0*.md
+not_in_nav: | # CONTRIBUTING.md leads to these
+  /adr/
+  /internals/
 hooks: [tools/docs_site.py]
 
 theme:

@@ -35,9 +35,10 @@ def as_markdown(path: Path) -> str:
 
 
 def on_config(config: MkDocsConfig) -> None:
-    """Takes the navigation from the index: a section for each heading, and a page for each item of its list."""
-    config.nav = [{"Home": "index.md"}]
-    for section in (DOCS / "index.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+    """Takes the navigation from the index's contents: a section for each heading, and a page for each item."""
+    contents = (DOCS / "index.md").read_text(encoding="utf-8").partition("\n## Contents\n")[2]
+    config.nav = [{"Introduction": "index.md"}]
+    for section in contents.split("\n### ")[1:]:
         items = re.findall(r"^- \[(.+?)\]\((.+?)\)", section, re.MULTILINE)
         pages = [{title: address((DOCS / link).resolve())} for title, link in items]
         config.nav.append({section.partition("\n")[0]: pages})

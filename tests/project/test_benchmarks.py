@@ -50,11 +50,11 @@ def test_each_ratio_of_the_manual_follows_from_its_row():
 
 @pytest.mark.parametrize(
     ("page", "heading"),
-    [("README.md", "## Performance"), ("docs/concepts/performance.md", "## Compared with etcd")],
+    [("README.md", "## Performance"), ("docs/start/comparison.md", "### Compared with etcd")],
 )
 def test_a_summary_quotes_medians_of_the_full_table(page, heading):
     section = (ROOT / page).read_text(encoding="utf-8").partition(heading)[2]
-    quoted = re.findall(r"\| ([\d.,]+) ", section.partition("\n## ")[0])
+    quoted = re.findall(r"\| ([\d.,]+) ", section.partition("\n#")[0])
     assert quoted
     assert [each for each in quoted if f"| {each} (" not in PAGE.read_text(encoding="utf-8")] == []
 

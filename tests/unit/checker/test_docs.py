@@ -4,7 +4,9 @@ import json
 
 from click.testing import CliRunner
 
+from paxos_rsm.checker import check, draw_html, read_history
 from paxos_rsm.checker.history import operation_from_json
+from paxos_rsm.checker.models import Register
 from paxos_rsm.cli.app import cli
 from tests.manual import blocks
 
@@ -23,5 +25,10 @@ def test_the_examples(tmp_path, monkeypatch):
             result = CliRunner().invoke(cli, command.split(), prog_name="paxos-rsm")
             assert result.exit_code == 1
             assert result.stdout.startswith(output)
-    assert (tmp_path / "greeting.html").exists()
-    assert "fits nowhere" in names["page"]
+    assert "fits nowhere" in (tmp_path / "greeting.html").read_text(encoding="utf-8")
+
+    history = read_history("greeting.jsonl")
+    result = check(history, Register)
+    assert [op.process for op in result.unplaced] == ["cat"]
+    assert [op.process for op in result.prefix] == ["ann", "bob", "ann"]
+    assert "fits nowhere" in draw_html(history, result, model=Register)
