@@ -80,6 +80,17 @@ class SharedServer:
     A process counts as a user of the server from its first call (or :meth:`start`) until it calls :meth:`close` or
     exits. The first user starts the server, and if the server dies, one of the users restarts it. The server stops
     ``linger_s`` seconds after the last user is gone. Forked processes may use a SharedServer of their parent.
+
+    All processes must run as the same user, with the same data directory on a local disk. In a container, put it on a
+    volume that no other container uses. To keep the server running without the application, run ``paxos-rsm server``
+    with that directory. While the server is down, a client sends its calls to another machine, if it can reach one.
+
+    Deploy to one machine at a time. The server restarts with new code and settings once the last old process has
+    exited. New processes that start earlier use the old server, and log a warning.
+
+    The server logs to the ``paxos_rsm`` logger of one of the processes, and writes crash reports to the file ``stderr``
+    in the data directory. Under uWSGI, choose its interpreter with ``multiprocessing.set_executable``. For a frozen
+    application, see :func:`freeze_support`.
     """
 
     def __init__(self, config: ServerConfig, *, linger_s: float = 5.0) -> None:

@@ -6,7 +6,7 @@ from paxos_rsm.machines.version_floor import FIRST_VERSION
 
 OMITS_VERSION = (
     "the dump of {} omits cluster_version, so a restarted member would skip its gated code. Store it in `dump`, and "
-    "set it in `load`, also for older dumps (docs/build/upgrading-without-a-pause.md#raw-state-machines)"
+    "set it in `load`, also for older dumps (docs/reference/raw-machines.md#change-the-code)"
 )
 
 

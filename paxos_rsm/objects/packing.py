@@ -43,6 +43,13 @@ class Packing:
             packing = Packing(zlib.compress, zlib.decompress, computed={"ranking": ranked})
 
     The server checks that it can restore what it writes. If it cannot, it logs an error and writes the default format.
+    Recomputation blocks the server at every snapshot, so keep it shorter than the election timeout. A packing has no
+    effect in a folder.
+
+    Before you remove or change a packing, or change the type of a computed attribute:
+
+    1. Deploy the old packing with ``only_read=True`` to all servers.
+    2. Call one of the object's commands. Then run ``paxos-rsm snapshot take`` with all servers in ``--endpoints``.
 
     :param pack: encodes a part of a snapshot, which has up to 256 elements of a collection.
     :param unpack: reverses ``pack``. Neither function may keep state between parts.

@@ -13,6 +13,7 @@ import pytest
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.lab.local.ports import PortHolder, port_is_free
+from tests.integration.manual.theatre import theatre_file
 from tests.interop.processes import run, running, wait_for_port
 from tests.interop.programs import ROOT, Unavailable, web_python
 from tests.interop.shared_state import Counter
@@ -183,9 +184,9 @@ async def test_the_kernels_of_a_notebook_use_the_same_state(application):
 
 
 @pytest.mark.parametrize("name", ["uvicorn", "gunicorn", "uvicorn --reload", "gunicorn --reload"])
-async def test_the_programs_of_the_manual(application, tmp_path, name):
-    page = (ROOT / "docs/build/web-applications.md").read_text(encoding="utf-8")
-    theatre, fastapi, flask, gunicorn_conf = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+async def test_the_theatre_example(application, tmp_path, name):
+    files = "theatre.py", "api.py", "program.py", "gunicorn.conf.py"
+    theatre, fastapi, flask, gunicorn_conf = map(theatre_file, files)
     program = fastapi if "uvicorn" in name else flask
     (tmp_path / "theatre.py").write_text(theatre)
     (tmp_path / "program.py").write_text(program)

@@ -9,7 +9,6 @@ import pytest
 from examples.sqlite import Database, sql
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing import simulate
-from tests.manual import blocks
 
 INSERT = "insert into stock (item, count) values (?, ?)"
 SCHEMA = "create table if not exists stock (id integer primary key autoincrement, item unique, count)"
@@ -158,7 +157,7 @@ def test_a_drop_must_not_change_the_rows_of_another_table(database, action):
     assert "rows" in run(database, "delete from orders", "drop table stock")
 
 
-def test_the_migration_of_the_manual_keeps_the_children_and_their_foreign_key(database):
+def test_a_migration_that_rebuilds_the_children_keeps_them_and_their_foreign_key(database):
     run(
         database,
         "create table shelves (id integer primary key, label)",
@@ -166,9 +165,17 @@ def test_the_migration_of_the_manual_keeps_the_children_and_their_foreign_key(da
         "insert into shelves values (1, 'poetry'), (2, 'maps')",
         "insert into books values (1), (2)",
     )
-    [block] = blocks("docs/build/sqlite.md", begin="## Migrations", end="## Backups")
-    exec(block.text, names := {})
-    assert b"rows" in database.apply(names["migration"], Position(2, 0))
+    migration = sql(
+        ("create table new_shelves (id integer primary key, label not null)",),
+        ("create table new_books (shelf references new_shelves on delete cascade)",),
+        ("insert into new_shelves select * from shelves",),
+        ("insert into new_books select * from books",),
+        ("drop table books",),
+        ("drop table shelves",),
+        ("alter table new_shelves rename to shelves",),
+        ("alter table new_books rename to books",),
+    )
+    assert b"rows" in database.apply(migration, Position(2, 0))
     assert run(database, "delete from shelves where id = 1", "select * from books") == {"rows": [[2]]}
 
 

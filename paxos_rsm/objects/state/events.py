@@ -34,6 +34,9 @@ class Events(Generic[E]):
         async for event in client.object(Inventory).watch(Inventory.sold):
             print(event.item)
 
+    To read the state and then watch without missing an event, write a query that returns both the state and
+    :attr:`position`. Pass that position to ``watch`` as ``after``.
+
     :param keep: number of events that the state contains.
     """
 

@@ -16,6 +16,7 @@ from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
 from paxos_rsm.server.systemd import PINGS
 from paxos_rsm.util.tls.certificates import issue
 from tests.integration.conftest import ROOT
+from tests.integration.manual.theatre import theatre_file
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import blocks
 from tests.unit.cli.helpers import refused
@@ -114,8 +115,9 @@ def test_the_units_are_valid(tmp_path):
     if analyze is None:
         pytest.skip("systemd-analyze is missing, so the units are NOT tested: apt-get install -y systemd")
     units = {unit.name: unit.read_text() for unit in UNITS.glob("*.service")}
-    for page in ("docs/build/web-applications.md", "docs/operate/kubernetes-and-patroni.md"):
-        units |= {Path(each.file).name: each.text for each in blocks(page) if each.file.endswith(".service")}
+    units["theatre.service"] = theatre_file("theatre.service")
+    page = blocks("docs/operate/kubernetes-and-patroni.md")
+    units |= {Path(each.file).name: each.text for each in page if each.file.endswith(".service")}
     for name, text in units.items():
         # It must find the program.
         (tmp_path / name).write_text(re.sub(r"=/opt/\S+", "=/bin/true", text))

@@ -19,6 +19,7 @@ from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.containerfiles import instructions
 from tests.integration.deployment.units import Host, settings_of
+from tests.integration.manual.theatre import theatre_file, without_lingering
 from tests.integration.waiting import TIMEOUT_S
 from tests.manual import RUN_BY, blocks
 
@@ -223,17 +224,15 @@ print(web.makefile().read())
 """
 
 
-def test_the_manuals_unit_for_a_web_application_serves_and_reloads(host, ports):
+def test_the_examples_unit_for_a_web_application_serves_and_reloads(host, ports):
     pytest.importorskip("gunicorn")
-    theatre, *_, hooks, _ = (block.text for block in blocks("docs/build/web-applications.md"))
     host.add_user("theatre")
     host.install("/opt/theatre/bin/gunicorn", "gunicorn")
-    # The server ends at once after the last process, not seconds later.
-    host.write("/opt/theatre/theatre.py", theatre.replace('"}))', '"}), linger_s=0.1)'))
-    host.write("/opt/theatre/gunicorn.conf.py", hooks)
+    host.write("/opt/theatre/theatre.py", without_lingering(theatre_file("theatre.py")))
+    host.write("/opt/theatre/gunicorn.conf.py", theatre_file("gunicorn.conf.py"))
     host.write("/opt/theatre/program.py", WEB_PROGRAM)
     host.write("/etc/default/theatre", alone(ports) + variables(data_dir="/var/lib/theatre"))
-    service = host.service(IN_MANUAL["theatre.service"].replace("--workers 4", "--workers 1"))
+    service = host.service(theatre_file("theatre.service").replace("--workers 4", "--workers 1"))
     service.start()
     assert service.run(sys.executable, "-ISc", VISIT).endswith("booked\n")
     service.reload()
@@ -275,7 +274,7 @@ SystemCallErrorNumber=EPERM
 
 def test_no_unit_is_left_out():
     assert SHIPPED.keys() == {"paxos-rsm.service", "paxos-rsm-backup.service"}
-    assert IN_MANUAL.keys() == {"theatre.service", "patroni.service"}
+    assert IN_MANUAL.keys() == {"patroni.service"}
     # tests/interop/patroni_machine.py starts this one with Patroni and PostgreSQL, and knows only these settings.
     known = {"User", "ExecStart", "ExecReload", "KillMode", "Restart", "RestartSec"}
     assert settings_of(IN_MANUAL["patroni.service"]).keys() == known

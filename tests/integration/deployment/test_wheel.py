@@ -94,7 +94,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)
-        reader.read("docs/build/objects.md", begin="## Call the object", end="## Test it")
+        reader.read("docs/machines/objects.md", end="## How it works")
         assert reader.type("python bolts.py") == "6\n"
 
 

@@ -1,23 +1,30 @@
-"""Takes the ticket machine of the first guide through a full stop and a gated upgrade."""
+"""Takes the ticket machine of the guide through a full stop and a gated upgrade."""
 
 from contextlib import closing
 
 import pytest
 
-from paxos_rsm.testing import PortHolder, simulate
+from paxos_rsm.testing import PortHolder
 from tests.integration.manual.members import Operator
 from tests.integration.waiting import eventually
 from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
-VERSIONED, *GATE, ACCEPTED = blocks("docs/build/upgrading-without-a-pause.md", begin="## Raw state machines")
+VERSIONED = blocks("docs/machines/raw.md")[0]
+*GATE, ACCEPTED = blocks("docs/reference/raw-machines.md")
+PLAIN = (
+    VERSIONED.text.replace("SimpleVersionedMachine", "SimpleMachine")
+    .replace("[self.cluster_version, self.time_ms, ", "[0, 0, ")
+    .replace("self.cluster_version, self.time_ms, ", "_, _, ")
+)
+"""An earlier class without versions, whose dump the guide's class accepts."""
 
 
 @pytest.mark.timeout(300)
 def test_a_full_stop_and_a_gate(tmp_path):
     code = tmp_path / VERSIONED.file
-    code.write_text(blocks("docs/build/state-machines.md")[0].text)
+    code.write_text(PLAIN)
     with (
         PortHolder() as holder,
         closing(Operator(tmp_path, holder.take_row(6)[0], "tickets:Tickets")) as shop,
@@ -43,8 +50,3 @@ def test_a_full_stop_and_a_gate(tmp_path):
         )
         shop.console(ACCEPTED.text)
         eventually(shop.has_equal_states, "equal states")
-
-
-def test_the_versioned_class_passes_the_simulator():
-    exec(VERSIONED.text, names := {})
-    simulate(names["Tickets"], lambda rnd: rnd.choice([b"ann", b"1"]), seeds=1, events=200, hash_seeds=())

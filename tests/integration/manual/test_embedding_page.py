@@ -1,4 +1,4 @@
-"""The programs of docs/build/embedding.md."""
+"""The programs of docs/machines/embedding.md, and those of examples/outbox."""
 
 import re
 import signal
@@ -13,6 +13,7 @@ import pytest
 from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
+from tests.integration.manual.posts import assert_posts, post
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
@@ -20,18 +21,19 @@ from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
-PAGE = "docs/build/embedding.md"
-RECIPES = {each.file: each.text for each in blocks(PAGE, begin="## An outbox", end="## Without asyncio")}
-STARTS = dict(zip(("n1", "n2", "n3"), typed(RECIPES.pop("")), strict=True))
-(CURL,) = re.findall(r"curl -X (\w+) 'http://[^/]+(/\S+)'", (ROOT / PAGE).read_text(encoding="utf-8"))
-"""The method and target of the page's request. CI may lack curl itself."""
+PAGE = "docs/machines/embedding.md"
+OUTBOX = (ROOT / "examples/outbox/outbox.py").read_text(encoding="utf-8")
+STARTS = {f"n{number}": line for line, number in re.findall(r"(MEMBER=(\d) .*) &", OUTBOX)}
+(CURL,) = re.findall(r"curl -X (\w+) 'http://[^/]+(/\S+)'", OUTBOX)
+"""The method and target of the example's request. CI may lack curl itself."""
 
 
 @pytest.fixture
 def reader(tmp_path):
-    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(8)[0])) as reading:
-        for file, text in RECIPES.items():
-            (tmp_path / file).write_text(text.replace("2379", str(reading.port)))
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(11)[0])) as reading:
+        edit(tmp_path / "examples/outbox/members.py", "2379", str(reading.port))
+        tickets = blocks("docs/machines/raw.md")[0]
+        (tmp_path / tickets.file).write_text(tickets.text)
         yield reading
 
 
@@ -107,7 +109,8 @@ class Services:
 @pytest.mark.timeout(300)
 def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade_and_a_join(reader):
     services = Services(reader)
-    edit(reader.folder / "service.py", '"spawn"', '"fork"')  # the harder case
+    example = reader.folder / "examples/outbox"
+    edit(example / "service.py", '"spawn"', '"fork"')  # the harder case
     for name in STARTS:
         services.start(name)
     services.use_all()
@@ -121,11 +124,9 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
                 services.restart(leaders[0].name, number)
 
             # A rolling change of a raw state machine needs a higher version.
-            edit(
-                reader.folder / "outbox.py", "(SimpleMachine):\n", "(SimpleMachine):\n    code_version = 2\n"
-            )
-            edit(reader.folder / "outbox.py", 'verb == "sent"', 'verb in ("sent", "withdraw")')
-            edit(reader.folder / "service.py", '"fork"', '"spawn"')
+            edit(example / "outbox.py", "(SimpleMachine):\n", "(SimpleMachine):\n    code_version = 2\n")
+            edit(example / "outbox.py", 'verb == "sent"', 'verb in ("sent", "withdraw")')
+            edit(example / "service.py", '"fork"', '"spawn"')
             for name in STARTS:
                 services.restart(name, signal.SIGTERM)
 
@@ -134,7 +135,7 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
         assert services.acknowledged <= delivered
         assert len(delivered) == len(dict(delivered)) == len({text for _, text in delivered})
 
-        process, output = reader.start("exec python join.py")
+        process, output = reader.start("exec python -m examples.outbox.join")
 
         def has_joined():
             assert process.poll() is None, output.read_text()
@@ -143,20 +144,38 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
         eventually(has_joined, "fourth voter")
 
 
-def test_the_first_program_needs_no_other_page(reader):
-    reader.read(PAGE, end="## An outbox")
-    assert "b'10'" in reader.type("python embedded.py")
-
-    # SIGTERM takes a snapshot, so changed code starts.
-    process, output = reader.start("exec python member.py")
+def test_a_cluster_of_one_restarts_with_changed_code_after_sigterm(reader):
+    reader.read(PAGE, end="## Run three members")
+    reader.read(PAGE, begin="## Stop cleanly")
+    process, output = reader.start("exec python daemon.py")
     eventually(lambda: "serving" in output.read_text(), "member")
+    with Client(f"127.0.0.1:{reader.port}", timeout_s=TIMEOUT_S) as client:
+        assert client.submit(b"bob") == b"ticket 3 for bob"
     process.terminate()
     assert process.wait() == 0
-    edit(reader.folder / "examples/counter.py", "+= int(command)", "+= 10 * int(command)")
-    assert "b'60'" in reader.type("python embedded.py")
+    edit(reader.folder / "tickets.py", "+= 1", "+= 10")
+    assert "ticket 13 for ann" in reader.type("python embedded.py")
+
+
+def test_three_members_sell_tickets_and_survive_the_loss_of_one(reader):
+    app, script, starts, requests = blocks(PAGE, begin="## Run three members", end="## Stop cleanly")
+
+    def here(text):
+        return re.sub(r"\b800(\d)\b", lambda found: str(reader.port + 7 + int(found[1])), reader.here(text))
+
+    for block in (app, script):
+        (reader.folder / block.file).write_text(here(block.text))
+    members = [reader.start(f"exec {line}") for line in typed(here(starts.text))]
+    eventually(lambda: all("running on" in output.read_text() for _, output in members), "uvicorn")
+    assert_posts(here(requests.text))
+
+    stopped, _ = members[0]
+    stopped.terminate()
+    stopped.wait()
+    assert post(here("http://127.0.0.1:8002/tickets?name=eve")) == '"ticket 3 for eve"'
 
 
 def test_a_program_without_asyncio(reader):
-    reader.read(PAGE, begin="## Without asyncio")
-    edit(reader.folder / "outbox.py", "+= 1", "+= 10")
-    assert "b'11'" in reader.type("python threaded.py")
+    assert "b'1'" in reader.type("python -m examples.outbox.threaded")
+    edit(reader.folder / "examples/outbox/outbox.py", "+= 1", "+= 10")
+    assert "b'11'" in reader.type("python -m examples.outbox.threaded")

@@ -109,7 +109,8 @@ def test_a_correct_machine_has_no_finding_after_a_kill_a_restart_and_a_replaceme
     new_cluster, tmp_path, machine
 ):
     environment = bank.release(tmp_path / "code") | {"ON_DISK_CACHE": str(tmp_path / "cache")}
-    (tmp_path / "code" / "journal.py").write_text(blocks("docs/build/chunked-snapshots.md")[0].text)
+    [journal] = blocks("docs/machines/raw.md", begin="## Write a large state in chunks")
+    (tmp_path / "code" / journal.file).write_text(journal.text)
     if machine == EMBEDDED:
         cluster = new_cluster(4, command=[sys.executable, "-m", EMBEDDED.partition(":")[0]])
     else:

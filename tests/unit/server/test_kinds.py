@@ -8,6 +8,7 @@ import pytest
 
 from examples.inventory import Inventory
 from examples.work_queue import WorkQueue
+from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
@@ -88,12 +89,18 @@ def spying(base):
 
 
 def reserved_in_the_manual():
-    page = (ROOT / "docs/reference/state-machines.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/raw-machines.md").read_text("utf-8")
     return set(re.findall(r"`(\w+)`", page.partition("## Reserved names")[2].partition("\n## ")[0]))
 
 
 def test_the_manual_reserves_the_names_that_a_service_refuses():
     assert reserved_in_the_manual() >= RESERVED_NAMES
+
+
+def test_the_manual_reserves_the_settings_of_a_service():
+    settings = {name for name in ServiceMachine.__annotations__ if not name.startswith("_")}
+    assert "migrations" in settings
+    assert reserved_in_the_manual() >= settings
 
 
 @simulated

@@ -1,20 +1,21 @@
-"""The programs in docs/build/web-applications.md work. One test replaces FastAPI and Flask by small fakes."""
+"""The programs in examples/theatre work. Small fakes replace FastAPI and Flask."""
 
 import re
 import socket
 import sys
-from contextlib import closing, suppress
-from http.client import HTTPConnection
+from contextlib import closing
 
 import pytest
 
 from paxos_rsm.testing import PortHolder
+from tests.integration.manual.theatre import theatre_file, without_lingering
 from tests.integration.terminal import Terminal
 from tests.integration.waiting import eventually
-from tests.manual import ROOT, all_blocks, blocks
 
 pytestmark = pytest.mark.manual
 
+THEATRE = without_lingering(theatre_file("theatre.py"))
+FASTAPI, FLASK, GUNICORN = map(theatre_file, ("api.py", "program.py", "gunicorn.conf.py"))
 FRAMEWORKS = {
     "fastapi": """
 from types import SimpleNamespace
@@ -58,10 +59,7 @@ except Taken:
 """
 
 
-def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp_path):
-    theatre, asynchronous, _, _, threaded, gunicorn, _ = (
-        block.text for block in blocks("docs/build/web-applications.md")
-    )
+def test_the_programs_book_seats_and_their_server_ends_with_them(tmp_path):
     with PortHolder() as holder:
         clients, peers = holder.take(2)
         urls = {
@@ -69,12 +67,11 @@ def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp
             "listen_peer_urls": f"http://127.0.0.1:{peers}",
         }
 
-        # Joins the page's blocks into one program. It books seat 1 with FastAPI, then seats 2 and 1 with Flask.
+        # Joins the files into one program. It books seat 1 with FastAPI, then seats 2 and 1 with Flask.
         for name, source in FRAMEWORKS.items():
             (tmp_path / f"{name}.py").write_text(source)
-        # The server ends at once after the last process, not seconds later.
-        (tmp_path / "theatre.py").write_text(theatre.replace('"}))', '"}), linger_s=0.1)'))
-        parts = "from theatre import *\n", asynchronous, BOOK, threaded, gunicorn, BOOK_IN_THREADS
+        (tmp_path / "theatre.py").write_text(THEATRE)
+        parts = "from theatre import *\n", FASTAPI, BOOK, FLASK, GUNICORN, BOOK_IN_THREADS
         (tmp_path / "program.py").write_text("\n".join(parts))
         with closing(Terminal(tmp_path, **urls)) as terminal:
             assert terminal.type("python program.py") == "booked\ntaken\n"
@@ -87,16 +84,14 @@ def test_the_programs_of_the_page_book_seats_and_their_server_ends_with_them(tmp
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.1.1 without a setting")
-def test_three_machines_with_the_settings_of_the_page_share_their_seats_over_tls(tmp_path):
-    page = (ROOT / "docs/build/web-applications.md").read_text(encoding="utf-8")
-    page = page.replace("10.0.0.", "127.0.1.")
-    _, theatre, settings, asynchronous, _, _, threaded, gunicorn, _ = (each.text for each in all_blocks(page))
+def test_three_machines_with_the_settings_of_the_example_share_their_seats_over_tls(tmp_path):
+    settings = theatre_file("theatre.env")
     programs = {
         **FRAMEWORKS,
-        "theatre": theatre.replace('"}))', '"}), linger_s=0.1)'),
+        "theatre": THEATRE,
         "idle": "from theatre import server; import signal; server.start(); signal.pause()",
-        "api": "\n".join((asynchronous, BOOK)),
-        "program": "\n".join(("from theatre import *", threaded, gunicorn, BOOK_IN_THREADS)),
+        "api": "\n".join((FASTAPI, BOOK)),
+        "program": "\n".join(("from theatre import *", FLASK, GUNICORN, BOOK_IN_THREADS)),
     }
     for name, source in programs.items():
         (tmp_path / f"{name}.py").write_text(source)
@@ -110,30 +105,8 @@ def test_three_machines_with_the_settings_of_the_page_share_their_seats_over_tls
             own = own.replace("URLS=https://127.0.1.1", f"URLS=https://127.0.1.{number}")
             return f"set -a\n{own}\npython {program}.py"
 
-        terminal.type(re.search("`(paxos-rsm cert .*?)`", page)[1])
+        terminal.type(re.search("`(paxos-rsm cert .*?)`", settings)[1])
         for number in (1, 2, 3):
             terminal.start(on_machine(number, "idle"))
         terminal.type(on_machine(1, "api"))
         assert terminal.type(on_machine(2, "program")) == "booked\ntaken\n"
-
-
-def test_two_workers_of_uvicorn_answer_the_request_of_the_page(tmp_path):
-    theatre, api, start, request, *_ = blocks("docs/build/web-applications.md")
-    (tmp_path / theatre.file).write_text(theatre.text.replace('"}))', '"}), linger_s=0.1)'))
-    (tmp_path / api.file).write_text(api.text)
-    path, shown = re.fullmatch(r".*:8000(\S+)'\n(.*)\n", request.text).groups()
-    with PortHolder() as holder:
-        clients, peers, web = holder.take(3)
-        urls = {
-            "listen_client_urls": f"http://127.0.0.1:{clients}",
-            "listen_peer_urls": f"http://127.0.0.1:{peers}",
-        }
-
-        def post():
-            with suppress(ConnectionError), closing(HTTPConnection("127.0.0.1", web)) as connection:
-                connection.request("POST", path)
-                return connection.getresponse().read().decode()
-
-        with closing(Terminal(tmp_path, **urls)) as terminal:
-            terminal.start(start.text.replace("8000", str(web)))
-            assert eventually(post, "answer") == shown
