@@ -31,7 +31,7 @@ from tests.manual import Block, blocks
 
 PAGE = "docs/operate/kubernetes-and-patroni.md"
 SECTION = "## Patroni"
-SET_UP = "paxos-rsm setup db1=10.0.0.1 db2=10.0.0.2 db3=10.0.0.3"
+SET_UP = "paxos-rsm setup db1=127.0.0.1 db2=127.0.0.2 db3=127.0.0.3"
 AS_ADMIN = ". paxos/admin.env"
 ENABLE_ACCESS_CONTROL = "paxos-rsm user add root --no-password; paxos-rsm auth enable"
 NETWORK = "10.0.0."
@@ -229,7 +229,7 @@ def _set_up(machines: Sequence[Machine], terminal: Terminal) -> None:
     postgres = user() or getpass.getuser()
     shutil.chown(terminal.folder, postgres)
     first = machines[0]
-    terminal.type(f"{first.here(SET_UP)} {first.port_options}")
+    terminal.type(f"{SET_UP} {first.port_options}")
     for machine in machines:
         # In place of install.sh, which needs root.
         written = terminal.folder / "paxos" / machine.name

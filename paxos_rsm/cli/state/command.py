@@ -14,7 +14,8 @@ from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 @option("--machine MODULE:CLASS", "Load the state with this class, on this computer.", str)
 @option(
     "--show TEXT",
-    "Show only the parts that contain TEXT, or the value of an expression such as len(self.items). Needs --machine.",
+    "Show only the parts that contain TEXT, ignoring case. An expression such as len(self.items) is evaluated "
+    "instead, which is quicker. Needs --machine.",
     str,
 )
 @option("--diff", "List differences instead of the state.")
@@ -23,11 +24,23 @@ def state(
 ) -> None:
     """Show the state of a service or a raw state machine, or what new code makes of it.
 
-    SOURCE is a backup, or the data directory of a stopped server. Without one, the state comes from the cluster, which
-    needs the rights of a backup. The output is the dump, or with --machine the attributes. A terminal gets only the
-    beginning of a long output.
+    SOURCE is a backup, - for standard input, or the data directory of a stopped server. Of a directory, the command
+    reads the newest snapshot, and `replay --save` adds the log. Without SOURCE, the state comes from a follower, which
+    needs the rights of a backup, and space in TMPDIR. The command changes nothing, and holds the whole state in memory.
 
-    --diff compares the dump before and after an upgrade to --machine, or two SOURCEs, or the members in --endpoints.
+    The output is the dump, or with --machine the attributes after any migrations. The class or one of its bases must
+    have the name of the one that saved the state. An object appears once, and elsewhere as its path. A terminal gets
+    only the beginning of a long output.
+
+    --diff compares the dump before and after an upgrade to --machine, or two SOURCEs, or the members in --endpoints. It
+    prints a path for jq that is lost, added, changed, renamed or reordered. Look out for "type changed", as when a
+    migration stores a float in place of a Decimal. No command runs, so --diff cannot find a forgotten gate.
+
+    Many similar changes share one line. To see them all, print the attributes with each version of the code, and
+    compare the outputs. A moved value counts as lost and added, and changed items of a list may be paired wrongly.
+
+    Members dump in pairs, so writes may wait meanwhile. If their dumps are slow, the command refuses. Set
+    dump_in_child, or stop the writes and compare a backup of each member.
 
     Examples:
       paxos-rsm state | jq .state.cents
@@ -36,8 +49,9 @@ def state(
       paxos-rsm state --diff monday.db tuesday.db
       paxos-rsm state --diff                          where do the members differ?
 
-    Exit codes: 1 the code fails on this state; 4 --diff cannot tell; 6 it has found differences, or with --machine lost
-    or changed values.
+    Exit codes: 1 the code fails on this state, or --show finds nothing; 4 --diff cannot tell, as with dumps that are
+    not JSON; 6 it has found differences, or with --machine lost or changed values. Added and renamed fields then give
+    0.
     """
     from paxos_rsm.cli.state import comparing, showing
 

@@ -1,4 +1,4 @@
-"""The commands in docs/operate/ work, with local addresses and folders, on a cluster with objects, users and TLS."""
+"""The commands of the runbook work, with local addresses and folders, on a cluster with objects, users and TLS."""
 
 import re
 import shlex
@@ -27,7 +27,7 @@ export PAXOS_RSM_ENDPOINTS=127.0.0.1:2379 PAXOS_RSM_LISTEN_CLIENT_URLS=http://12
     PAXOS_RSM_LISTEN_PEER_URLS=http://127.0.0.1:2380 PAXOS_RSM_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:2380
 """
 """For commands that use the default ports, which may not be free here."""
-HOSTS = "127.0.0.1,127.0.1.1,127.0.1.2,127.0.1.3,127.0.1.4"
+HOSTS = "127.0.0.1,127.0.1.1,127.0.1.2,127.0.1.3"
 TLS = {"cert_file": "pki/127.0.0.1.crt", "key_file": "pki/127.0.0.1.key", "trusted_ca_file": "pki/ca.crt"}
 SHOP = """
 from paxos_rsm import Replicated, command
@@ -40,6 +40,7 @@ class Inventory(Replicated):
         self.stock[item] = self.stock.get(item, 0) + count
         return self.stock[item]
 """
+RUNBOOK = "docs/operate/runbook.md"
 LOST_PASSWORD = "## The root password is lost"
 COUNT = "paxos-rsm call shop add bolt 0; paxos-rsm call carts/42 add bolt 0"
 
@@ -82,16 +83,13 @@ def terminal(tmp_path, here, request):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.1.1 without a setting")
 @pytest.mark.timeout(600)
-def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, tmp_path):
+def test_the_commands_of_the_runbook_work_in_sequence(terminal, here, tmp_path):
     def start(name):
         log = here(f" /var/log/paxos/{name}.log").strip()
         return terminal.start(f"exec paxos-rsm server --config-file {name}.toml > {log} 2>&1")[0]
 
-    def logged(output, words):
-        eventually(lambda: words in output.read_text(), words)
-
     def votes(name):
-        return re.search(rf"started *│ {name} .* false", terminal.type(*members))
+        return re.search(rf"started *│ {name} .* false", terminal.type("paxos-rsm member list -w table"))
 
     def has_rejoined():
         """Starts n2 again if the others were too busy to answer it, as the page says."""
@@ -100,12 +98,9 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
             servers["n2"] = start("n2")
         return votes("n2")
 
-    def page(name, **part):
-        return [typed(here(block.text)) for block in blocks(name, **part) if not block.language]
-
     def runbook(heading, number=0):
         """Returns the last command of a block, for n1 on this machine."""
-        line = page("docs/operate/runbook.md", begin=f"## {heading}")[number][-1]
+        line = typed(here(blocks(RUNBOOK, f"## {heading}")[number].text))[-1]
         line = line.replace("paxos-rsm server", "paxos-rsm server --config-file n1.toml")
         return re.sub("^ssh (-t )?db1 ", "", line).replace("var/lib/paxos-rsm", "var/lib/paxos/n1")
 
@@ -115,11 +110,6 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     undelete = runbook("Deleted keys")
     remove, load = (runbook("Repair or remove", number) for number in (0, 1))
     bundle = runbook("Asking for help").replace("db1.log", "var/log/paxos/n1.log")
-    ((top,),) = page("docs/operate/monitoring.md")
-    (regular,), (save,), (status,), trial, (restore,) = page("docs/operate/backup.md")
-    members, (replace,), (add,), (join,) = page("docs/operate/members.md")
-    make_authority, trust_both = page("docs/operate/tls.md")
-    _, tokens = page("docs/operate/users.md")
 
     # Starts three servers with access control, and two objects that count 3 and 5.
     (tmp_path / "var/log/paxos").mkdir(parents=True)
@@ -154,46 +144,33 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
     code, output = terminal.run(bundle)
     assert code == (6 if "for a sync" in output else 0), output
     assert (tmp_path / "case-7.tar.gz").exists()
-    assert "3 members" in terminal.type(f"{top} --once")
+    assert "3 members" in terminal.type("paxos-rsm top --once")
 
-    # Backups and restores.
-    backing_up, _ = terminal.start(regular)
-    eventually(lambda: list((tmp_path / "var/backups/paxos").glob("*")), "a backup")
-    terminal.kill(backing_up)
-    terminal.type(save)
-    assert ", 1, " in terminal.type(status), "one key"
-    trying, output = terminal.start("\n".join((here(DEFAULTS), *trial)))
-    logged(output, "\n1\n")
+    # A backup has the keys, the users and the objects.
+    assert "a test restore succeeded" in terminal.type("paxos-rsm backup --to backups")
+    terminal.type("paxos-rsm snapshot save backup.db")
+    assert ", 1, " in terminal.type("paxos-rsm snapshot status backup.db"), "one key"
+    terminal.type(here(DEFAULTS), "paxos-rsm snapshot restore backup.db --data-dir var/lib/trial")
+    assert "sound" in terminal.type(verify.replace("paxos/n1", "trial"))
+    trial, _ = terminal.start(here(DEFAULTS) + "paxos-rsm server --data-dir var/lib/trial")
+    assert terminal.type(here(DEFAULTS), "paxos-rsm get greeting") == "greeting\nhello\n"
     assert terminal.type(here(DEFAULTS), COUNT) == "3\n5\n"
-    terminal.kill(trying)
-    new = "var/lib/paxos/n1", "var/lib/new/n1"
-    terminal.type(restore.replace(*new))
-    assert "sound" in terminal.type(verify.replace(*new))
+    terminal.kill(trial)
 
-    # Replaces a member that has lost its disk, and adds a fourth one.
+    # Replaces a member that has lost its disk.
     terminal.kill(servers["n2"])
     terminal.type("rm -r var/lib/paxos/n2")
-    eventually(lambda: terminal.run(replace)[0] == 0, "the leader to miss n2")
+    eventually(lambda: terminal.run("paxos-rsm member replace n2")[0] == 0, "the leader to miss n2")
     servers["n2"] = start("n2")
     eventually(has_rejoined, "n2 as a voter")
-    terminal.type(add)
-    terminal.start(join)
-    eventually(lambda: votes("n4"), "n4 as a voter")
 
     # Undeletes a key.
     terminal.type("paxos-rsm put app/mode fast", "paxos-rsm del --prefix app/")
     assert "to bring back: 1" in terminal.type(undelete)
-    assert terminal.type(f"export PAXOS_RSM_ENDPOINTS={here('127.0.1.4:2379')}", COUNT) == "3\n5\n"
-
-    # A new CA, and signed tokens.
-    terminal.type("paxos-rsm cert db1", *make_authority, *trust_both)
-    *make_keys, serve = tokens
-    terminal.type(*make_keys)
-    signing, output = terminal.start(here(DEFAULTS) + serve.replace("...", "--data-dir tokens"))
-    logged(output, "msg=serving")
+    assert terminal.type(f"export PAXOS_RSM_ENDPOINTS={here('127.0.1.2:2379')}", COUNT) == "3\n5\n"
 
     # Forces a new cluster after the loss of the majority.
-    for server in (servers["n1"], servers["n3"], signing):
+    for server in servers.values():
         terminal.kill(server)
     code, reported = terminal.run(force)
     assert code == 1
@@ -205,9 +182,7 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
 
 
 def test_a_lost_root_password_is_reset_on_a_cluster_without_tls(tmp_path):
-    page = (
-        (ROOT / "docs/operate/runbook.md").read_text("utf-8").partition(LOST_PASSWORD)[2].replace("\\\n", "")
-    )
+    page = (ROOT / RUNBOOK).read_text("utf-8").partition(LOST_PASSWORD)[2].replace("\\\n", "")
     certify, serve, reset = re.findall(r"'cd /etc/paxos-rsm\S* && (paxos-rsm .*?)(?: && chown .*)?'", page)
     with LocalCluster(3) as cluster, PortHolder() as holder:
         port = str(holder.take(1)[0])

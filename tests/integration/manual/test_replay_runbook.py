@@ -26,7 +26,7 @@ class FragileCounter(Counter):
 def test_a_crashing_command_is_found_a_wrong_one_is_undone_and_a_client_follows(new_cluster, tmp_path):
     _, show, save = (
         block.text.splitlines()[-1].replace("bank:Bank", MACHINE)
-        for block in blocks("docs/operate/runbook.md", "## Replay the log", "## A majority")
+        for block in blocks("docs/operate/runbook.md", "## Replay the log", "## Repair the data")
     )
     cluster = new_cluster(1, machine=MACHINE)
     cluster.start(timeout_s=TIMEOUT_S)

@@ -104,7 +104,7 @@ def _failed_snapshot(server: pb.ServerOverview) -> Iterator[pb.Problem]:
             alert="PaxosSnapshotsFail",
             member=server.status.name,
             text=f"{server.status.name} cannot take a snapshot, so its log keeps growing: {server.snapshot_error}",
-            remedy=REMEDIES["PaxosSnapshotsFail"] + " (docs/operate/runbook.md#the-state-machine-fails)",
+            remedy=REMEDIES["PaxosSnapshotsFail"] + " (docs/operate/runbook.md#the-state-cannot-be-saved)",
         )
 
 

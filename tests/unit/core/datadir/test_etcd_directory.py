@@ -36,6 +36,6 @@ def test_a_directory_that_we_use_already_and_other_folders_are_accepted(etcd):
 def test_every_command_refuses_an_etcd_directory_and_writes_nothing(etcd):
     assert "operate/etcd.md" in refused("verify", str(etcd), code=3)
     assert "operate/etcd.md" in refused("server", "--data-dir", str(etcd), "--force-new-cluster", code=1)
-    with pytest.raises(DirectoryUnusable, match=r"from-etcd\.md"):
+    with pytest.raises(DirectoryUnusable, match=r"operate/etcd\.md"):
         restore_directory(RealFiles(), etcd, None, name="n1", member_id=1, cluster_id_of=None, draw_bits=None)
     assert [each.name for each in etcd.iterdir()] == ["member"]

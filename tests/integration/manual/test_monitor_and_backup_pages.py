@@ -1,0 +1,76 @@
+"""The examples of operate/monitor.md and operate/backup.md print what they show, on a cluster of the bank."""
+
+import re
+import shutil
+
+import pytest
+
+from paxos_rsm.testing import PortHolder
+from tests.integration.manual.reader import Reader
+from tests.integration.terminal import typed
+from tests.integration.waiting import eventually, verdict
+from tests.manual import ROOT, blocks
+from tests.support.protos import generate
+
+pytestmark = pytest.mark.manual
+
+VARYING = re.compile(
+    r"\d{8}T\d{6}Z|[\d.]+ KiB|^[0-9a-f]{1,8}(?=,)|^ *\d+ +(\d+\.[0-9a-f]+|-) +|(?<=session )\d+", re.MULTILINE
+)
+"""Times, sizes, hashes, slots with their ballots, and sessions."""
+
+
+@pytest.fixture
+def reader(tmp_path):
+    """A Reader in the bank's folder, with a running cluster."""
+    shutil.copytree(ROOT / "examples/bank", tmp_path, dirs_exist_ok=True)
+    generate(tmp_path)
+    with PortHolder() as holder:
+        reading = Reader(tmp_path, holder.take_row(6)[0])
+        reading.environment |= {"PAXOS_RSM_DIAL_TIMEOUT": "1m", "PAXOS_RSM_COMMAND_TIMEOUT": "1m"}
+        try:
+            reading.start_cluster("paxos-rsm cluster --machine bank:Bank")
+            yield reading
+        finally:
+            reading.close()
+
+
+def shown(block):
+    return re.sub(r"(?m)^\$ .*\n", "", block)
+
+
+def assert_prints(reader, block):
+    printed = reader.type("exec 2>errors", *typed(reader.here(block)))
+    assert VARYING.sub("", printed) == VARYING.sub("", shown(block))
+
+
+def test_the_page_on_monitoring(reader):
+    doctor, *examples = (block.text for block in blocks("docs/operate/monitor.md"))
+    eventually(lambda: shown(doctor).strip() in verdict(reader.run(*typed(doctor))[1]), "a healthy cluster")
+    for example in examples:
+        assert_prints(reader, example)
+
+
+def test_a_backup_is_taken_rehearsed_and_restored(reader):
+    regular, single, rehearsal, check, restore = (block.text for block in blocks("docs/operate/backup.md"))
+    reader.type("paxos-rsm call Bank Deposit name=ann cents=500")
+
+    job, output = reader.start(*typed(regular))
+    eventually(lambda: VARYING.sub("", shown(regular)) in VARYING.sub("", output.read_text()), "a backup")
+    reader.kill(job)
+    assert_prints(reader, single)
+
+    reader.type("paxos-rsm call Bank Deposit name=ann cents=1")  # the backup lacks it
+    reader.stop_cluster()
+    create, serve = typed(rehearsal)
+    peers = reader.here("http://127.0.0.1:2380")
+    clients = reader.here("http://127.0.0.1:2379")
+    reader.type(f"{create} --initial-advertise-peer-urls {peers}")
+    reader.start(
+        f"{serve} --listen-client-urls {clients} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}"
+    )
+    assert_prints(reader, check)
+
+    (line,) = typed(restore.replace("10.0.0.", "127.0.1.").replace("/var/lib/paxos", "paxos-rsm-cluster"))
+    assert "set-aside/1" in reader.type(line)
+    assert "sound" in reader.type("paxos-rsm verify paxos-rsm-cluster/n1/set-aside/1")
