@@ -127,7 +127,7 @@ class ObjectSnapshots:
         except PackingFailed as error:
             raise MachineFailed(
                 f"{error}. If the class has changed, first start this server with the earlier code and only_read=True "
-                "(see the documentation of Packing)"
+                "(python -m pydoc paxos_rsm.objects.Packing)"
             ) from None
         except (TypeError, ValueError, LookupError, RecursionError) as error:
             raise self._snapshot_mismatch(error) from None
