@@ -43,7 +43,7 @@ def state(
     dump_in_child, or stop the writes and compare a backup of each member.
 
     Examples:
-      paxos-rsm state | jq .state.cents
+      paxos-rsm state | jq .state.accounts
       paxos-rsm state backup.db --machine bank:Bank --show ann
       paxos-rsm state --diff --machine bank:Bank      before you deploy this code
       paxos-rsm state --diff monday.db tuesday.db
