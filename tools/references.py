@@ -61,7 +61,7 @@ def settings() -> Iterator[str]:
     yield "## The server"
     yield table(heading, (setting(option) for option in OPTIONS if not (option.tuning or option.tls)))
     yield "## TLS"
-    yield "[The TLS page](../operate/tls.md) shows how to use them. A switch needs no value: `--auto-tls`."
+    yield "[The TLS page](../operate/security.md) shows how to use them. A switch needs no value: `--auto-tls`."
     yield table(heading, (setting(option) for option in OPTIONS if option.tls))
     yield "## Times, sizes and limits"
     yield "All members should have the same values."

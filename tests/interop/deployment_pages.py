@@ -1,6 +1,7 @@
 """What the tests of the deployment pages share: the pages' commands, the wheels, and the person who types."""
 
 import re
+import shutil
 import subprocess
 import sys
 from abc import ABC, abstractmethod
@@ -8,17 +9,13 @@ from io import BytesIO
 from zipfile import ZipFile
 
 from tests.compatibility.record import unpack
+from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.manual import ROOT, blocks
 
 PAGE = "docs/operate/deploy.md"
 RUNBOOK = "docs/operate/runbook.md"
-UPGRADES = "docs/operate/upgrades.md"
-MACHINE = "## Deploy a state machine"
-SERVICE = "## Deploy a gRPC service"
-SERVICE_PAGE = "docs/operate/deploy-a-service.md"
-CLUSTERS_PAGE = "docs/operate/several-clusters.md"
-RESTORE = "### Restore a service"
+MEMBERS = "docs/operate/members.md"
 SERVERS = "db1", "db2", "db3"
 VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
 
@@ -34,6 +31,20 @@ class Operator(ABC):
         """Types the one line of an output that begins like this."""
         (line,) = re.findall(rf"^ *({pattern}.*)$", said, re.MULTILINE)
         return self.type(line)
+
+    def console(self, block):
+        """Types a block that shows its output, and compares that."""
+        shown = [line for line in block.replace("\\\n", "").splitlines() if not line.startswith("$ ")]
+        code = 1 if shown[-1].startswith("Error: ") else 0
+        assert self.type("\n".join(typed(block)), code).splitlines()[-len(shown) :] == shown
+
+    def deploy_the_store(self):
+        add_users, put = section(PAGE, "Create the users")
+        for step in (*steps_of_the_store(), add_users):
+            self.type(step)
+        self.console(put)
+        self.wait_until_well()
+        self.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
 
     def wait_for(self, line, words):
         """Repeats a command until its output has these words."""
@@ -68,6 +79,14 @@ def build(project, folder):
     )
 
 
+def package(project, version, folder):
+    """Builds the wheel of a bank as the guide does, and copies it into a folder."""
+    declared, make_wheel = section(PAGE, "Package your service")
+    (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
+    subprocess.run(make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True)
+    shutil.copy(project / f"bank-{version}-py3-none-any.whl", folder)
+
+
 def renumber(wheel, version):
     """Replaces a wheel by one with the same code and another version."""
     old = wheel.name.split("-")[1]
@@ -80,12 +99,33 @@ def renumber(wheel, version):
     wheel.unlink()
 
 
-def runbook(heading, end=""):
-    """Returns the runbook's blocks from a heading on."""
-    return [block.text for block in blocks(RUNBOOK, f"## {heading}", end)]
+def section(page, heading):
+    """Returns the blocks of the section whose heading begins like this."""
+    text = (ROOT / page).read_text()
+    following = re.search(r"\n## .*\n", text[text.index(f"\n## {heading}") + 1 :])
+    return [block.text for block in blocks(page, f"\n## {heading}", following[0] if following else "")]
 
 
-def inline(beginning):
-    """Returns a command that stands in the text of the guide or the runbook."""
-    (found,) = re.findall(f"`({beginning}[^`]*)`", (ROOT / PAGE).read_text() + (ROOT / RUNBOOK).read_text())
+def runbook(heading):
+    return section(RUNBOOK, heading)
+
+
+def steps_of_the_bank():
+    install, set_up, _, *others = section(PAGE, "Set up the cluster")
+    return [install, set_up, *others]
+
+
+def steps_of_the_store():
+    install, _, set_up, *others = section(PAGE, "Set up the cluster")
+    return [install, set_up, *others]
+
+
+def for_keys(commands):
+    """Changes the names for the cluster ``keys``, by the rule of the guide."""
+    return commands.replace("paxos-rsm", "paxos-rsm-keys").replace("paxos/", "paxos-keys/")
+
+
+def inline(page, beginning):
+    """Returns a command that stands in the text of a page."""
+    (found,) = set(re.findall(f"`({beginning}[^`]*)`", (ROOT / page).read_text()))
     return found

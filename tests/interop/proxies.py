@@ -11,7 +11,7 @@ from tests.interop.programs import command
 
 __all__ = ["PROXIES", "grpc_nginx", "plain_nginx", "proxy_to"]
 
-MANUAL = Path(__file__).parents[2] / "docs/operate/tls.md"
+MANUAL = Path(__file__).parents[2] / "docs/operate/security.md"
 
 NGINX = """
 daemon off;

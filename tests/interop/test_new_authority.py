@@ -1,4 +1,4 @@
-"""A cluster changes to another authority as docs/operate/tls.md says, while its servers restart.
+"""A cluster changes to another authority as docs/operate/security.md says, while its servers restart.
 
 It has client certificates, users, signed tokens and a list of revoked certificates. Clients of every language write
 all the time, and none may see an error. Those of etcd and gRPC read their files once, so they start when both

@@ -6,9 +6,6 @@ Only the addresses differ.
 import json
 import os
 import re
-import shutil
-import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -18,26 +15,28 @@ import pytest
 from tests.compatibility import COMMIT, VERSION
 from tests.integration.deployment.namespaces import SUBNET
 from tests.integration.services.bank import CLASS, release
+from tests.integration.terminal import typed
 from tests.integration.waiting import eventually
 from tests.interop.deployment_pages import (
-    CLUSTERS_PAGE,
+    MEMBERS,
     PAGE,
-    RESTORE,
     RUNBOOK,
     SERVERS,
-    SERVICE_PAGE,
-    UPGRADES,
     VOTERS,
     Operator,
     build,
     build_release,
+    for_keys,
     inline,
+    package,
     renumber,
     runbook,
+    section,
+    steps_of_the_bank,
 )
 from tests.interop.programs import Unavailable
 from tests.interop.systemd_hosts import ADDRESSES, SystemdHosts
-from tests.manual import ROOT, blocks
+from tests.manual import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -95,23 +94,10 @@ class Admin(Operator):
         lines = re.sub(r"10\.0\.0(?=\.\d)", SUBNET, lines)
         return self.hosts["admin"].type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
 
-    def deploy_the_store(self):
-        *steps, check = (block.text for block in blocks(PAGE, end="## Deploy objects"))
-        for step in steps:
-            self.type(step)
-        assert "OK\n" in self.type(check, None)
-        self.wait_until_well()
-        self.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
-
     def build_bank(self, project, version, edits):
         """Builds the bank's wheel in the new folder ``project``, and copies it to the admin machine."""
-        declared, make_wheel, *_ = (each.text for each in blocks(SERVICE_PAGE))
         release(project, edits)
-        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
-        subprocess.run(
-            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
-        )
-        shutil.copy(*project.glob("*.whl"), self.home)
+        package(project, version, self.home)
 
     @contextmanager
     def steady_caller(self, *, repeats=False):
@@ -165,7 +151,7 @@ def admin(tmp_path_factory):
 
 def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     build(ROOT, admin.home / "dist")
-    bind, remove = (block.text for block in blocks(PAGE, "## A data disk"))
+    (bind,), (remove,) = section(PAGE, "A data disk"), section(PAGE, "Remove a cluster")
     for name in SERVERS:
         admin.hosts[name].type(DISK)
     admin.type(f"SERVERS='{' '.join(SERVERS)}'\n{bind}")
@@ -207,7 +193,7 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
 
     # Two disks are replaced by empty ones, and the third server rescues the cluster.
     admin.type(f"for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r {DATA}/*'; done")
-    stop, preview, force, resume = runbook("A majority is", "### Rescue")
+    stop, preview, force, resume = runbook("A majority is")
     admin.type(stop)
     assert "nothing was changed" in admin.type(preview, 1)
     admin.type(force)
@@ -215,7 +201,7 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     admin.wait_for("paxos-rsm get app/greeting", "hello")
     replace = runbook("A machine or disk is lost")[0]
     for members, name in enumerate(SERVERS[1:], 2):
-        add = "\n".join([inline("paxos-rsm member add"), *replace.splitlines()[1:]])
+        add = "\n".join([inline(RUNBOOK, "paxos-rsm member add"), *replace.splitlines()[1:]])
         admin.type(re.sub(r"10\.[\d.]+", ADDRESSES[name], add).replace("db2", name))
         admin.wait_for(VOTERS, f"{members}\n")
     admin.wait_until_well()
@@ -241,11 +227,10 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
     dist = admin.home / "dist"
     build_release(VERSION, COMMIT, tmp_path / "older", dist)
     admin.deploy_the_store()
-    shutil.rmtree(dist)
+    dist.rename(admin.home / "older")
     build(ROOT, dist)
     renumber(*dist.iterdir(), "99.0")
-    admin.type(blocks(PAGE)[0].text)
-    (upgrade,) = (block.text for block in blocks(UPGRADES))
+    (upgrade,) = section(MEMBERS, "Upgrade")
     admin.type("sed -i s/PaxosClusterDown/EarlierAlert/ /etc/prometheus/paxos/alerts.yml")
     admin.type("systemctl restart prometheus")
     admin.wait_for(f"{PROMETHEUS}/rules", "EarlierAlert")
@@ -270,9 +255,10 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
 
     # The named cluster leaves the other one running.
     before = admin.units("MainPID")
-    *steps, restore, upgrade, remove = (each.text for each in blocks(CLUSTERS_PAGE, "## Add a named cluster"))
-    for step in steps:
-        admin.type(step)
+    admin.type(*section(PAGE, "A second cluster"))
+    admin.type(for_keys(section(PAGE, "Create the users")[0]))
+    restore = for_keys(runbook("All servers are lost")[0])
+    remove = for_keys(*section(PAGE, "Remove a cluster"))
     admin.wait_for("paxos-rsm-keys doctor", "Everything is well")
     admin.type("paxos-rsm-keys log-level debug")
     admin.wait_for("ssh db1 journalctl -p warning -t paxos-rsm-keys", "the log level changes")
@@ -280,13 +266,21 @@ def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(ad
     admin.type("paxos-rsm-keys put app/a saved; paxos-rsm-keys backup --to /var/lib/paxos-rsm-keys-backup")
     admin.type(f"paxos-rsm-keys put app/a lost\n{restore}")
     renumber(*dist.iterdir(), "99.1")
-    admin.type(upgrade)
+    admin.type(for_keys(upgrade))
     for name in SERVERS:
         admin.wait_for(f"ssh {name} journalctl -t paxos-rsm-keys", "version=99.1")
     admin.wait_for("paxos-rsm-keys doctor", "Everything is well")
     assert admin.type("paxos-rsm-keys get app/a") == "app/a\nsaved\n"
     admin.type(f"sed -i '/paxos-keys-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
     assert admin.units("MainPID") == before
+
+    # The store goes back to the previous release.
+    admin.type("rm -r dist; mv older dist")
+    for name in SERVERS:
+        admin.type(inline(MEMBERS, "sh paxos/db1/install.sh --restart").replace("db1", name))
+        admin.wait_for("paxos-rsm endpoint health && echo all are ready", "all are ready")
+        assert admin.type(f"ssh {name} paxos-rsm --version") == f"paxos-rsm {VERSION}\n"
+    assert admin.type("paxos-rsm get app/greeting") == "app/greeting\nhello\n"
 
 
 def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admin, tmp_path, tell):
@@ -296,19 +290,20 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
         host.wait_until_booted()
 
     build(ROOT, admin.home / "dist")
-    _, _, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    issue, first_call = section(PAGE, "Call the service")
+    _, try_out, roll_out, _ = section(PAGE, "Deploy a change")
     deposit = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
     printing = {deposit: f"{deposit}        print(request.name)\n"}
     admin.build_bank(tmp_path / "first", "1.0", printing)
     db3 = admin.hosts["db3"]
-    admin.type(f"SERVERS=db3\n{blocks(PAGE, '## A data disk')[0].text}")
-    for step in steps:
+    admin.type(f"SERVERS=db3\n{section(PAGE, 'A data disk')[0]}")
+    for step in (*steps_of_the_bank(), issue):
         admin.type(step)
-    assert '{"name":"ann","cents":"5"}' in admin.type(call)
+    admin.console(first_call)
     admin.wait_until_well()
 
     # A caller's text does not choose its priority.
-    call = call.partition("\n")[2]
+    (call,) = typed(first_call)
     admin.type(call.replace('"ann"', r'"<0>one\n<0>two"'))
     admin.wait_for("ssh db1 journalctl -o cat -p info..info -t paxos-rsm", "<0>one\n<0>two\n")
     assert admin.type("ssh db1 journalctl -q -p crit -t paxos-rsm") == ""
@@ -329,7 +324,7 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
         load = os.getloadavg()[0]
         admin.wait_for(f"{QUERY} 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
     tell(
-        f"the longest of {len(waits_s)} calls beside the install loop of {SERVICE_PAGE} waited {max(waits_s):.1f} s"
+        f"the longest of {len(waits_s)} calls beside the install loop of {PAGE} waited {max(waits_s):.1f} s"
         f" (load average {load:.1f} on {os.cpu_count()} cores)"
     )
     for before, after in zip(inodes_before, admin.type(programs).split(), strict=True):
@@ -337,7 +332,7 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
 
     # The members go back to a backup of the new version.
     admin.type(f"paxos-rsm backup --to /var/lib/paxos-rsm-backup\n{call}")
-    admin.type(blocks(RUNBOOK, RESTORE)[0].text)
+    admin.type(runbook("All servers are lost")[0])
     assert '{"name":"ann","cents":"10"}' in admin.type(call)
 
     # The server starts at boot, but not without its disk.
@@ -363,7 +358,8 @@ def test_a_service_is_deployed_and_upgraded_and_its_unit_waits_for_the_disk(admi
 
 def test_an_upgrade_with_a_conversion_of_a_minute_finishes_under_load(admin, tmp_path, tell):
     build(ROOT, admin.home / "dist")
-    _, _, *steps, call, _, _, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    issue, _ = section(PAGE, "Call the service")
+    _, _, roll_out, _ = section(PAGE, "Deploy a change")
     admin.build_bank(tmp_path / "first", "1.0", {})
     migrating = f"{SLOW_MIGRATION}{CLASS}    code_version = 2\n    migrations = {{2: migrate}}\n"
     admin.build_bank(tmp_path / "second", "1.1", {CLASS: migrating})
@@ -371,7 +367,7 @@ def test_an_upgrade_with_a_conversion_of_a_minute_finishes_under_load(admin, tmp
         overrides = admin.hosts[name].path("/etc/systemd/system/paxos-rsm.service.d")
         overrides.mkdir()
         (overrides / "override.conf").write_text(SHORT_WATCHDOG)
-    for step in (*steps, call):
+    for step in (*steps_of_the_bank(), issue):
         admin.type(step)
     assert admin.units("WatchdogUSec") == ["20s"] * 3
 

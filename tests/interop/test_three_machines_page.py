@@ -1,7 +1,7 @@
 """The deployment guide and its emergency procedures, as written, on four machines. Only the addresses differ.
 
-It runs the blocks of operate/deploy.md, operate/deploy-a-service.md, operate/several-clusters.md and
-operate/upgrades.md. systemd is played here, and real in test_systemd_hosts.py.
+It runs the blocks of operate/deploy.md and operate/members.md. systemd is played here, and real in
+test_systemd_hosts.py.
 """
 
 import os
@@ -9,7 +9,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from contextlib import closing, contextmanager
 
@@ -21,25 +20,24 @@ from tests.integration.deployment.units import skip_without_units
 from tests.integration.services.bank import CLASS, release
 from tests.interop.computers import HOME, Computers
 from tests.interop.deployment_pages import (
-    CLUSTERS_PAGE,
-    MACHINE,
+    MEMBERS,
     PAGE,
-    RESTORE,
     RUNBOOK,
     SERVERS,
-    SERVICE,
-    SERVICE_PAGE,
-    UPGRADES,
     VOTERS,
     Operator,
     build,
     build_release,
+    for_keys,
     inline,
+    package,
     renumber,
     runbook,
+    section,
+    steps_of_the_bank,
 )
 from tests.interop.programs import Unavailable, command, wheels
-from tests.manual import ROOT, blocks
+from tests.manual import ROOT
 
 FIREWALL = """nft -f - <<END
 table inet page {{
@@ -137,6 +135,7 @@ class Reader(Operator):
 
     def type(self, lines, code=0):
         lines = re.sub(r"(db\d)=10[\d.]+", lambda at: f"{at[1]}={self.computers.addresses[at[1]]}", lines)
+        lines = re.sub(r"10\.0\.0\.(\d)", lambda at: self.computers.addresses[f"db{at[1]}"], lines)
         return self.fourth.type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
 
     @contextmanager
@@ -171,20 +170,14 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader = Reader(computers)
     dist = reader.fourth.path(f"{HOME}/dist")
     build(ROOT, dist)
-    *steps, check = (block.text for block in blocks(PAGE, end="## Deploy objects"))
     replace, restore, renew = (
-        blocks(RUNBOOK, heading)[0].text
-        for heading in ("## A machine or disk is lost", "## All servers are lost", "## Certificates expire")
+        runbook(heading)[0]
+        for heading in ("A machine or disk is lost", "All servers are lost", "Certificates expire")
     )
-    (upgrade,) = (block.text for block in blocks(UPGRADES))
 
     began = time.monotonic()
-    for step in steps:
-        reader.type(step)
-    assert "OK\n" in reader.type(check, None)
-    reader.wait_until_well()
-    reader.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
-    tell(f"the ten steps of {PAGE}, until Prometheus and the first backup: {time.monotonic() - began:.0f} s")
+    reader.deploy_the_store()
+    tell(f"the steps of {PAGE}, until Prometheus and the first backup: {time.monotonic() - began:.0f} s")
 
     as_app = "--cert paxos/certs/app.crt --key paxos/certs/app.key"
     assert "permission denied" in reader.type(f"paxos-rsm put other 1 {as_app}", 1)
@@ -192,7 +185,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     assert '"name":"PaxosNoLeader"' in reader.type("curl -s http://127.0.0.1:9090/api/v1/rules")
 
     # Keys were deleted.
-    (undelete,) = runbook("Deleted keys", "## Repair")
+    (undelete,) = runbook("Deleted keys")
     assert "to bring back: 1" in reader.type(f"paxos-rsm del app/ --prefix; {undelete}")
     reader.type("paxos-rsm undelete app/ --yes")
 
@@ -206,7 +199,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.type("ssh db1 systemctl start paxos-rsm")
 
     # The root password is lost.
-    serve, reset, resume = runbook("The root password is lost", "## Asking")
+    serve, reset, resume = runbook("The root password is lost")
     with reader.in_another_terminal(serve):
         reader.wait_for(f"echo new | {reset}", "Password updated")
     reader.type(resume)
@@ -214,7 +207,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     assert "no password user" in reader.type("paxos-rsm --user root:new user list", 1), "as the runbook says"
 
     # A copy of a directory has a value that the cluster lacks.
-    copy, serve, compare, clean = runbook("Old copies and forked logs", "## States")
+    copy, serve, compare, clean = runbook("Old copies and forked logs")
     reader.type(f"{copy}paxos-rsm put app/greeting changed --command-timeout 1m")
     with reader.in_another_terminal(serve):
         reader.wait_for(compare, "update app/greeting")
@@ -224,7 +217,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     # A machine burns down, and its successor has another address.
     reader.buy("db2")
     reader.wait_for("paxos-rsm doctor", "db2 does not answer")
-    reader.follow(reader.type(inline("paxos-rsm setup db2=")), "paxos-rsm member update")
+    reader.follow(reader.type(inline(RUNBOOK, "paxos-rsm setup db2=")), "paxos-rsm member update")
     reader.type(replace)
     reader.type(renew)
     reader.wait_until_well()
@@ -247,7 +240,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
         computers[name].type("cd /etc/default; echo PAXOS_RSM_LOG_FORMAT=json >> paxos-rsm")
     settings = reader.type("ssh db1 cat /etc/default/paxos-rsm")
     renumber(*dist.iterdir(), "99.0")
-    reader.type(steps[0] + upgrade)
+    reader.type(*section(MEMBERS, "Upgrade"))
     assert reader.type("for host in $SERVERS; do ssh $host paxos-rsm --version; done").count(" 99.0") == 3
     assert reader.type("ssh db1 cat /etc/default/paxos-rsm") == settings
     assert computers["db1"].services["paxos-rsm"].log().splitlines()[-1].startswith("{")
@@ -257,24 +250,22 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.type(
         "for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r /var/lib/paxos-rsm'; done"
     )
-    stop, preview, force, resume = runbook("A majority is", "### Rescue")
+    stop, preview, force, resume = runbook("A majority is")
     reader.type(stop)
     assert "nothing was changed" in reader.type(preview, 1)
     reader.type(force)
     reader.type(resume)
     reader.wait_for("paxos-rsm get app/greeting", "hello")
     for members, name in enumerate(SERVERS[1:], 2):
-        add = re.sub(r"10\.[\d.]+", computers.addresses[name], inline("paxos-rsm member add"))
+        add = re.sub(r"10\.[\d.]+", computers.addresses[name], inline(RUNBOOK, "paxos-rsm member add"))
         reader.type("\n".join([add, *replace.splitlines()[1:]]).replace("db2", name))
         reader.wait_for(VOTERS, f"{members}\n")
     reader.wait_until_well()
 
     # A fourth server joins.
     reader.buy("db4")
-    output = reader.type(inline("paxos-rsm setup db4="))
-    reader.type("sh paxos/db4/install.sh db4 dist/*.whl")
-    reader.follow(output, "paxos-rsm member add")
-    reader.type(f"ssh db4 systemctl enable --now paxos-rsm\n{renew}")
+    reader.type(*section(MEMBERS, "Add a member"))
+    reader.type(renew)
     reader.wait_until_well(4)
 
     # All servers go back to a backup.
@@ -284,15 +275,24 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     assert reader.type(f"paxos-rsm get app/greeting {as_app}") == "app/greeting\nhello\n"
     assert "Error reading file" not in reader.fourth.services["prometheus"].log(), "a renewal hid its targets"
 
+    # A member is replaced on its own machine, and the fourth server leaves.
+    reader.type("ssh db2 systemctl stop paxos-rsm")
+    reader.wait_for("paxos-rsm doctor", "db2 does not answer")
+    reader.type(*section(MEMBERS, "Replace a member"))
+    reader.wait_until_well(4)
+    reader.type("ssh db2 test -d /var/lib/paxos-rsm/set-aside")
+    reader.type(*section(MEMBERS, "Remove a member"))
+    reader.type(renew)
+    reader.wait_until_well()
+
 
 @pytest.mark.timeout(900)
 def test_objects_are_deployed_and_changed(computers, tmp_path):
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    install, set_up, servers, start, users, *_ = (each.text for each in blocks(PAGE, end="## Deploy objects"))
-    declared, deploy, use = (each.text for each in blocks(PAGE, "## Deploy objects", MACHINE))
-    for step in (install, set_up, servers, start, users):
-        reader.type(step)
+    reader.deploy_the_store()
+    (declared,) = section(PAGE, "Objects")
+    deploy = section(PAGE, "Deploy a change")[2].replace("bank-1.1", "shop-1.0")
     (tmp_path / "pyproject.toml").write_text(PROJECT.format("shop") + declared)
 
     # Deploys the package, and then a version with another query. The objects keep their state.
@@ -301,10 +301,10 @@ def test_objects_are_deployed_and_changed(computers, tmp_path):
         build(tmp_path, reader.fourth.path(HOME))
         reader.type(deploy)
         reader.wait_for("paxos-rsm call ids add", "2\n" if more else "1\n")
-        output = reader.type(use)
+        output = reader.type("paxos-rsm call shop add bolt 3; paxos-rsm status")
         assert output.startswith("6\n" if more else "3\n")
         assert "Object carts/  shop:Inventory  0 objects" in output
-    reader.type(inline("paxos-rsm role grant-permission app readwrite objects/"))
+    reader.type(inline(PAGE, "paxos-rsm role grant-permission app readwrite objects/"))
     as_app = "--cert paxos/certs/app.crt --key paxos/certs/app.key"
     assert reader.type(f"paxos-rsm call shop motto {as_app}") == '"new"\n'
     assert re.findall(r"Object (\S+)", reader.type(f"paxos-rsm status {as_app}")) == ["shop"]
@@ -322,15 +322,13 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
 
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    install, _, servers, start, _, backups, monitoring, _, _, roll_out, _, set_up = (
-        each.text for each in blocks(PAGE, end=SERVICE)
-    )
-    copy, show, save = (each.text for each in blocks(RUNBOOK, "## Replay the log", "## A majority"))
-    restore = blocks(RUNBOOK, RESTORE)[0].text.partition("\n")[2]
+    roll_out = section(PAGE, "Deploy a change")[2].replace("bank-1.1", "bank-1.0")
+    copy, show, save = runbook("Replay the log")
+    restore = runbook("All servers are lost")[0].partition("\n")[2]
 
     build_bank(1)
-    for step in (install, set_up, servers, start, backups.partition("\n")[2], monitoring):
-        reader.type(step)
+    for step in steps_of_the_bank():
+        reader.type(step.replace("--service-port 2382", ""))
     reader.wait_until_well()
     reader.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
     assert submit(1) == "1 at version 1"
@@ -338,8 +336,7 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
     assert "only for monitoring" in reader.type(f"curl -sS http://{computers.addresses['db1']}:2381/log")
 
     build_bank(2)
-    reader.type(roll_out.replace("shop-", "bank-"))
-    reader.type(inline("sh paxos/backup/install.sh --restart"))
+    reader.type(roll_out)
     reader.wait_for("paxos-rsm submit 0", "1 at version 2")
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 6 @")
 
@@ -359,11 +356,7 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
 def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path):
     def build_bank(version, edits):
         release(project := tmp_path / version, edits)
-        (project / "pyproject.toml").write_text(declared.replace('"1.0"', f'"{version}"'))
-        subprocess.run(
-            make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True
-        )
-        shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
+        package(project, version, reader.fourth.path(HOME))
 
     def deposit(host, port, user):
         python = "GRPC_VERBOSITY=NONE PYTHONPATH=$(ls bank-1.0-*.whl) /opt/paxos-rsm/bin/python"
@@ -371,16 +364,17 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
 
     reader = Reader(computers)
     build(ROOT, reader.fourth.path(f"{HOME}/dist"))
-    declared, make_wheel, *steps, call, _, try_out, roll_out = (each.text for each in blocks(SERVICE_PAGE))
+    issue, call = section(PAGE, "Call the service")
+    _, try_out, roll_out, _ = section(PAGE, "Deploy a change")
     build_bank("1.0", NAMES_THE_CALLER)
     reader.fourth.write(f"{HOME}/deposit.py", DEPOSIT)
     for host in SERVERS:
         # Open the peer port too, so that the refusal comes from the server and not from the firewall.
         computers[host].type("nft add rule inet page input tcp dport '{ 2380, 2382 }' accept")
-    for step in steps:
+    for step in (*steps_of_the_bank(), issue):
         reader.type(step)
-    called = reader.type(re.sub(r"10\.[\d.]+", computers.addresses["db1"], call))
-    assert ('{"name":"ann","cents":"5"}' in called, "caller ann" in called) == (True, True)
+    reader.console(call)
+    assert "caller ann" in reader.type("paxos-rsm log")
     reader.wait_until_well()
 
     (pack,) = re.findall("`(openssl pkcs12 [^`]*)`", (ROOT / "docs/operate/monitoring.md").read_text())
@@ -405,7 +399,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
         "paxos-rsm backup --to /var/lib/paxos-rsm-backup --machine bank:Bank"
     )
     assert deposit("db1", 2382, "callers/ann") == "ann 5"  # the method counted root's cent before it aborted
-    reader.type(blocks(RUNBOOK, RESTORE)[0].text)
+    reader.type(runbook("All servers are lost")[0])
     reader.wait_until_well()
     assert deposit("db2", 2382, "callers/ann") == "ann 5"
 
@@ -430,9 +424,11 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
     servers, dist = [computers[name] for name in SERVERS], reader.fourth.path(f"{HOME}/dist")
     first_step = deploy_an_older_service(reader, tmp_path)
     before = servers_of_the_service()
-    set_up, install, users, monitoring, restore, upgrade, remove = (
-        each.text for each in blocks(CLUSTERS_PAGE, "## Add a named cluster")
-    )
+    (add,) = section(PAGE, "A second cluster")
+    users = for_keys(section(PAGE, "Create the users")[0])
+    restore = for_keys(runbook("All servers are lost")[0])
+    upgrade = for_keys(*section(MEMBERS, "Upgrade"))
+    remove = for_keys(*section(PAGE, "Remove a cluster"))
     shutil.move(*dist.iterdir(), reader.fourth.path(HOME))
     build(ROOT, dist)
     reader.type(f"{first_step}systemctl restart paxos-rsm-backup")
@@ -444,7 +440,7 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
             assert caller.stdout.readline() == "1\n"
 
             # Two mistakes: no name, and the ports of the service.
-            machines = set_up.partition(" --")[0]
+            machines = add.partition(" --")[0]
             for flags, words in (
                 ("--to unnamed", "--cluster NAME"),
                 ("--to same-ports --cluster keys", "has the port"),
@@ -452,7 +448,7 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
                 reader.type(f"{machines} {flags}")
                 assert words in reader.type(f"sh {flags.split()[1]}/db1/install.sh db1 dist/*.whl", 1)
 
-            for step in (set_up, install, users, monitoring):
+            for step in (add, users):
                 reader.type(step)
             reader.wait_for("paxos-rsm-keys doctor", "Everything is well")
             jobs = "promtool query instant http://127.0.0.1:9090 'count(sum by (job) (up) == 3)'"
@@ -469,7 +465,7 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
             # The runbook replaces a member, with the names changed.
             reader.wait_for("paxos-rsm-keys doctor", "Everything is well")
             reader.type("ssh db2 'systemctl stop paxos-rsm-keys; rm -r /var/lib/paxos-rsm-keys'")
-            reader.type(re.sub("paxos(-rsm)?", r"\g<0>-keys", runbook("A machine or disk is lost")[0]))
+            reader.type(for_keys(runbook("A machine or disk is lost")[0]))
             reader.wait_for(VOTERS.replace("rsm", "rsm-keys"), "3\n")
 
             reader.type("paxos-rsm-keys put app/a saved --command-timeout 1m")
@@ -482,8 +478,9 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
             assert token() > earlier
 
             reader.type(f"sed -i '/paxos-keys-etcd/,$d' /etc/prometheus/prometheus.yml\n{remove}")
-            for each in (reader.fourth, *servers):
+            for each in servers:
                 assert each.type("find /etc /opt /usr/local/bin -maxdepth 3 -name 'paxos*-keys*'") == ""
+            assert reader.type("find /etc -path '*paxos*-keys*' ! -type d") == ""
         finally:
             reader.type("touch enough")
         answers = caller.stdout.read().split()
@@ -493,17 +490,15 @@ def test_a_named_cluster_leaves_the_service_of_the_previous_release_alone(comput
     reader.wait_for("paxos-rsm doctor", "Everything is well")
     targets = """curl -sS http://127.0.0.1:9090/api/v1/targets | grep -o '"health":"[a-z]*"' | uniq -c"""
     reader.wait_for(targets, ' 3 "health":"up"')
-    tell(f"the service answered all {len(answers) + 1} calls beside the steps of {CLUSTERS_PAGE}")
+    tell(f"the service answered all {len(answers) + 1} calls beside the steps of {PAGE}")
 
 
 def deploy_an_older_service(reader, folder):
     """Follows the guide of a service with the previous release. Returns the guide's step 1."""
     build_release(VERSION, COMMIT, folder / "older", reader.fourth.path(f"{HOME}/dist"))
-    declared, make_wheel, *steps, _, _, _, _ = (each.text for each in blocks(SERVICE_PAGE))
+    steps = steps_of_the_bank()
     release(project := folder / "bank")
-    (project / "pyproject.toml").write_text(declared)
-    subprocess.run(make_wheel.replace("python ", f"{sys.executable} "), shell=True, cwd=project, check=True)
-    shutil.copy(*project.glob("*.whl"), reader.fourth.path(HOME))
+    package(project, "1.0", reader.fourth.path(HOME))
     for host in SERVERS:
         reader.computers[host].type("nft add rule inet page input tcp dport '{ 2382, 2479, 2480 }' accept")
     for step in (*steps, "paxos-rsm cert --to paxos/callers --user ann"):

@@ -16,7 +16,7 @@ from paxos_rsm.objects.state.editions import Edition
 
 WITHOUT_VERSION = (
     "{} changed without a new version, or calls a changed method. First upgrade all servers with the class that they "
-    "had, and change the class afterwards (docs/operate/upgrades.md)"
+    "had, and change the class afterwards (docs/operate/members.md#upgrade)"
 )
 AFTER_KILL = (
     "{} changed since this server was killed. It must execute the last commands of its log again, and the new code "

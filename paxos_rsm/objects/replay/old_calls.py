@@ -38,7 +38,7 @@ from paxos_rsm.objects.state.stack import CALLS_MAX, LARGE_STACK
 
 REMEDY = (
     "Its log or snapshot is from paxos_rsm 0.2.0 or earlier. First upgrade all servers with the class that they had, "
-    "and change the class afterwards (docs/operate/upgrades.md)"
+    "and change the class afterwards (docs/operate/members.md#upgrade)"
 )
 
 

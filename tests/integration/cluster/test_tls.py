@@ -1,4 +1,4 @@
-"""Real servers change from http:// to https:// as docs/operate/tls.md says, and to another authority, under load."""
+"""Servers change from http:// to https:// as docs/operate/security.md says, and to another authority, under load."""
 
 import asyncio
 import itertools

@@ -1,4 +1,4 @@
-"""Four callers try everything that a server offers, and what they may do is the table in docs/operate/users.md.
+"""Four callers try everything that a server offers, and what they may do is the table in SECURITY.md.
 
 The methods, routes and pages come from the tables of a running server, so a new one changes the result.
 """
@@ -27,7 +27,7 @@ from tests.stage import simulated, staged_cluster
 from tests.support.certificates import Authority
 from tests.support.lost_snapshots import without_snapshots
 
-MANUAL = Path(__file__).parents[3] / "docs/operate/users.md"
+MANUAL = Path(__file__).parents[3] / "SECURITY.md"
 REFUSALS = [each.message for each in (USER_EMPTY, USER_NOT_FOUND, PERMISSION_DENIED)]
 RULES = {
     ("anonymous", "stranger", "ann", "root"): "anybody",

@@ -64,7 +64,7 @@ def old_release(too_old: Sequence[pb.ServerOverview]) -> pb.Problem:
         critical=True,
         text=f"the release of paxos-rsm on {names} is too old to work with that of the other members",
         remedy="Stop all members, upgrade them, and start them again. Keep their data directories "
-        "(docs/operate/upgrades.md#from-an-older-release)",
+        "(docs/operate/members.md#from-an-older-release)",
     )
 
 
