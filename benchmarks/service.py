@@ -1,4 +1,4 @@
-"""Compares examples/bank on three members with the same servicer on one unreplicated grpcio server.
+"""Compares benchmarks/bank on three members with the same servicer on one unreplicated grpcio server.
 
     python -m benchmarks.service --rounds 7 --seconds 1
     python -m benchmarks.service --beside ../earlier      # adds columns for another checkout
@@ -37,7 +37,7 @@ from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.channel import Channel
 
 ROOT = Path(__file__).resolve().parents[1]
-EXAMPLE = Path("examples", "bank")
+EXAMPLE = Path("benchmarks", "bank")
 IN_FLIGHT = 64
 ACCOUNT = b"\x0a\x03ann"  # name: "ann"
 DEPOSIT = ACCOUNT + b"\x10\x01"  # cents: 1
@@ -126,8 +126,8 @@ def generate(example: Path, folder: Path) -> None:
 
 
 def cluster_of(checkout: Path, folder: Path) -> LocalCluster:
-    """Returns three members with the package and the example of a checkout."""
-    generate(checkout / EXAMPLE, folder)
+    """Returns three members that run the bank on the package of a checkout."""
+    generate(ROOT / EXAMPLE, folder)
     command = [sys.executable, "-P", "-m", "paxos_rsm", "server", "--until-stdin-closes"]
     environment = {"PYTHONPATH": os.pathsep.join(map(str, [folder, checkout]))}
     return LocalCluster(3, machine="bank:Bank", command=command, environment=environment)

@@ -1,4 +1,4 @@
-"""Compares the ways into examples/bank on three members: the client port, the service port, and both kinds of front.
+"""Compares the ways into benchmarks/bank on three members: the client port, the service port, and both kinds of front.
 
     python -m benchmarks.service_doors --rounds 7 --seconds 1
 

@@ -1,4 +1,4 @@
-"""Compares JSON calls to examples/bank with an unreplicated FastAPI application, and etcd's JSON API with etcd.
+"""Compares JSON calls to benchmarks/bank with an unreplicated FastAPI application, and etcd's JSON API with etcd.
 
     python -m benchmarks.service_http --rounds 7 --seconds 1
 

@@ -280,15 +280,15 @@ def test_an_allowed_page_runs_no_command_at_the_client_port(follower, browser, o
 
 
 def test_the_page_of_the_manual_shows_its_deposit(browser, site, allowed_origin, tmp_path):
-    (page,) = (each for each in blocks("docs/build/grpc-calling.md") if each.file == "index.html")
-    shown = '{"name":"ann","cents":"1"}'
-    assert f"The page shows `{shown}`" in (ROOT / "docs/build/grpc-calling.md").read_text("utf-8")
+    (script,) = blocks("docs/services/call.md", begin="## A web page")
+    shown = script.text.rpartition("// ")[2].strip()
+    page = f'<script type="module">{script.text}document.body.textContent = JSON.stringify(account)</script>'
     options, environment = {"service-cors": allowed_origin}, release(tmp_path / "bank")
     with closing(LocalCluster(1, machine="bank:Bank", options=options, environment=environment)) as cluster:
         (address,) = add_service_ports(cluster)
         cluster.start(timeout_s=TIMEOUT_S)
-        assert "127.0.0.1:2382" in page.text
-        (site / page.file).write_text(page.text.replace("127.0.0.1:2382", address))
+        assert "127.0.0.1:2382" in page
+        (site / "index.html").write_text(page.replace("127.0.0.1:2382", address))
         browser.open("about:blank")
         browser.open(allowed_origin)
         assert eventually(browser.text, "text on the page").strip() == shown

@@ -36,7 +36,7 @@ class WrongBank(Bank):
 @long_only  # as in `make check`, the first run installs the generators
 def test_mypy_accepts_the_bank_and_finds_wrong_uses_of_the_context(tmp_path):
     run_protoc(EXAMPLE, ["bank.proto"], tmp_path)
-    shutil.copy(EXAMPLE / "bank.py", tmp_path)
+    shutil.copytree(EXAMPLE, tmp_path, dirs_exist_ok=True)
     (tmp_path / "mistakes.py").write_text(MISTAKES)
 
     def mypy(name):

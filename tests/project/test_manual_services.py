@@ -1,6 +1,7 @@
-"""Type checkers and linters accept the services of the manual, with the settings that docs/build/state.md gives."""
+"""Type checkers and linters accept the services of the manual, with the setting that docs/services/state.md gives."""
 
 import os
+import re
 import subprocess
 import sys
 from itertools import count
@@ -11,7 +12,7 @@ from tests.manual import ROOT, RUN_BY, all_blocks
 from tests.support.forms import long_only
 from tools.gen_protos import run_protoc
 
-GUIDE = "docs/build/state.md"
+GUIDE = "docs/services/state.md"
 
 
 @pytest.fixture
@@ -20,15 +21,13 @@ def services(tmp_path):
     names, numbers = {}, count()
     for page in RUN_BY:
         for block in all_blocks((ROOT / page).read_text("utf-8")):
-            if "/" in block.file:  # a packaged project, which the test of its page checks
-                continue
             if block.file.endswith(".proto"):
                 (tmp_path / block.file).write_text(block.text)
             elif block.file and "(ServiceMachine, " in block.text:
                 name = block.file.replace(".py", f"_{next(numbers)}.py")
                 (tmp_path / name).write_text(block.text)
                 names.setdefault(page, []).append(name)
-    assert {"README.md", GUIDE, "docs/build/grpc-services.md"} <= names.keys()
+    assert {"README.md", GUIDE, "docs/services/write.md"} <= names.keys()
     return names
 
 
@@ -42,15 +41,14 @@ def check(folder, *command):
 
 
 def test_the_default_rules_of_ruff_need_one_setting(services, tmp_path):
-    (setting,) = [each for each in all_blocks((ROOT / GUIDE).read_text("utf-8")) if "[tool.ruff" in each.text]
-    (tmp_path / "pyproject.toml").write_text(setting.text)
+    (rule,) = re.findall(r"ruff's rule `(\w+)`", (ROOT / GUIDE).read_text("utf-8"))
+    (tmp_path / "ruff.toml").write_text(f'lint.ignore = ["{rule}"]')
     for proto in list(
         tmp_path.glob("*.proto")
     ):  # ruff sorts imports by whether a module is the project's own
         (tmp_path / f"{proto.stem}_pb2.py").touch()
         (tmp_path / f"{proto.stem}_pb2_grpc.py").touch()
-    own_rules = '--config=lint.external=["TID251"]'  # as in the porting guide, for its comments
-    check(tmp_path, "ruff", "check", own_rules, *(name for names in services.values() for name in names))
+    check(tmp_path, "ruff", "check", *(name for names in services.values() for name in names))
 
 
 @pytest.mark.nightly_long_form

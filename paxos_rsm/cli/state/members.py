@@ -80,7 +80,7 @@ async def _require_quick_dumps(endpoint: str, timeout_s: float) -> None:
     if slowest_ms:
         raise Failure(
             f"a dump blocks a member for {slowest_ms / 1000:.1f} s, so two at once could stop the cluster. Let "
-            "a service dump in a child (docs/build/large-states.md). Or stop the writes, run "
+            "a service dump in a child (docs/reference/state-format.md#large-states). Or stop the writes, run "
             "`paxos-rsm snapshot save` at each member in turn, and compare the files"
         )
 

@@ -40,7 +40,7 @@ SERVICE_ADVICE = {
     "snapshot raised": "dump must accept every state. Serialize messages first, and do not use vars(self)",
     "not deterministic": "a command may use only its request and the service's own state. Read the clock and draw IDs "
     "in commands, and never in __init__ or load. A query or a stream must not change the state, so move any "
-    "change into a command (docs/build/port-a-servicer.md)",
+    "change into a command (docs/services/port.md)",
     "a restored machine is another": "dump and load lose something. JSON turns integer keys into strings, and an "
     "object with two references into two objects. ServiceTester names the attribute",
     "depends on the clock": "the code is not deterministic: store time.time() instead of a monotonic clock, and "

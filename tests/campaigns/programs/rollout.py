@@ -52,7 +52,7 @@ class LogWatch(logging.Handler):
 
 
 class RolloutOperator(JournalOperator):
-    """Deploys as docs/build/changing-code.md says. Only members that no member can lead may stop by themselves."""
+    """Deploys as docs/services/change.md says. Only members that no member can lead may stop by themselves."""
 
     def __init__(self, world, model):
         draw = world.random

@@ -11,7 +11,7 @@ import pytest
 from paxos_rsm import Client
 from tests.integration.cli.dev_session import dev_session
 from tests.integration.waiting import TIMEOUT_S, eventually
-from tests.manual import blocks
+from tests.manual import ROOT
 
 TOTAL = """
 import logging, os, pdb, time
@@ -137,9 +137,9 @@ def test_a_snapshot_of_earlier_code_is_never_loaded(folder):
 
 
 def test_a_method_outside_the_log_is_printed_and_not_run_again(folder):
-    for file, _, text in blocks("docs/build/not-replicated.md"):
-        if file.startswith("wallet."):
-            (folder / file).write_text(text.replace("time.sleep(1)", "print('charged', 100 // cents)"))
+    for file in (ROOT / "tests/integration/services/programs").glob("wallet.*"):
+        text = file.read_text().replace("time.sleep(1)", "print('charged', 100 // cents)")
+        (folder / file.name).write_text(text)
     with (
         dev_session(folder, "wallet:Wallet") as dev,
         closing(HTTPConnection(dev.endpoint, timeout=TIMEOUT_S)) as connection,

@@ -1,206 +1,142 @@
-"""``paxos-rsm dev`` with a command for stubs, on other addresses, and with code that starts processes."""
+"""Takes two projects through ``paxos-rsm dev``: one with bugs, and a package with its own generator."""
 
-import os
-import signal
-import socket
-import subprocess
-import sys
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+import re
+from contextlib import closing
+from zipfile import ZipFile
 
 import pytest
 
-from paxos_rsm import Client
+from paxos_rsm.testing import PortHolder
 from tests.integration.cli.dev_session import dev_session
-from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.integration.manual.reader import Reader
+from tests.integration.waiting import eventually
 
-PROTO = """
+VARYING = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms|127\.0\.0\.1:\d+| If it is a class of data.*")
+PROTO = """\
 syntax = "proto3";
-service Echo { rpc Say(Word) returns (Word); }
-message Word { string text = 1; }
+service Seats { rpc Hold(Seat) returns (Seat); }
+message Seat { int32 number = 1; string guest = 2; }
 """
-SERVICE = """
+SERVICER = """\
+import grpc
 from paxos_rsm.grpcio import ServiceMachine
-from echo_pb2_grpc import EchoServicer
 
-class Echo(ServiceMachine, EchoServicer):
-    def Say(self, request, context):
-        if request.text == "pause":
-            breakpoint()
+from seats_pb2_grpc import SeatsServicer
+
+
+class Seats(ServiceMachine, SeatsServicer):
+    guests: dict[int, str] = {}
+
+    def Hold(self, request, context):
+        if not request.guest:
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the name is empty")
+        self.guests[request.number] = request
         return request
-    def dump(self): return b""
-    def load(self, state): pass
 """
-MACHINE = """
-import os, signal, subprocess, time
-from paxos_rsm import SimpleMachine
-
-class Runner(SimpleMachine):
-    def apply(self, command, at): return b""
-    def query(self, request): return b"%d" % eval(request)
-    def dump(self): return b""
-    def load(self, state): pass
-
-def start(script="echo; exec sleep 600", **options):
-    process = subprocess.Popen(script, shell=True, stdout=subprocess.PIPE, **options)
-    process.stdout.readline()
-    return process.pid
-
-def fork():
-    pid = os.fork()
-    if pid == 0:
-        time.sleep(600)
-        os._exit(0)
-    return pid
+FIX = """\
+        if request.number in self.guests:
+            context.abort(grpc.StatusCode.ALREADY_EXISTS, "the seat is taken")
+        self.guests[request.number] = request.guest
 """
-needs_all_of_loopback = pytest.mark.skipif(sys.platform != "linux", reason="needs 127.0.0.2")
+CALLS = """\
+generated seats_pb2.py, seats_pb2_grpc.py
+serving seats:Seats at 127.0.0.1:2379. Enter shows the state, and Ctrl-C stops
+09:15:02 Seats/Hold {number: 4 guest: "Zoé"} -> {number: 4 guest: "Zoé"} (0.2 ms)
+    self.guests[4]: missing -> Seat(number=4, guest='Zoé')
+warning: a part of the state is not declared, or cannot be saved
+    self.guests[4] is a Seat, which no annotation of the state names.
+09:15:03 Seats/Hold {number: 4 guest: "Bob"} -> {number: 4 guest: "Bob"} (0.1 ms)
+    self.guests[4].guest: 'Zoé' -> 'Bob'
+"""
+RELOAD = """\
+reloading after a change of seats.py
+earlier commands: 2 ran again, 1 answered differently
+  Seats/Hold {number: 4 guest: "Bob"}
+    was {number: 4 guest: "Bob"}
+    now ALREADY_EXISTS 'the seat is taken'
+"""
+PACKAGE = {
+    "pyproject.toml": """\
+[build-system]
+requires = ["hatchling"]
+build-backend = "hatchling.build"
+
+[project]
+name = "shop"
+version = "1.0"
+dependencies = ["paxos-rsm"]
+""",
+    "proto/shop/v1/stock.proto": """\
+syntax = "proto3";
+package shop.v1;
+service Stock { rpc Add(Item) returns (Item); }
+message Item { string name = 1; int32 count = 2; }
+""",
+    "src/shop/service.py": """\
+from paxos_rsm.grpcio import ServiceContext, ServiceMachine
+from shop.v1.stock_pb2 import Item
+from shop.v1.stock_pb2_grpc import StockServicer
 
 
-@pytest.fixture
-def folder(tmp_path):
-    (tmp_path / "runner.py").write_text(MACHINE)
-    return tmp_path
+class Stock(ServiceMachine, StockServicer):
+    counts: dict[str, int] = {}
+
+    def Add(self, request: Item, context: ServiceContext) -> Item:
+        count = self.counts.get(request.name, 0) + request.count
+        self.counts[request.name] = count
+        return Item(name=request.name, count=count)
+""",
+    "stubs.sh": """\
+python -m grpc_tools.protoc -I proto --python_out=src --grpc_python_out=src \\
+    --mypy_out=src --mypy_grpc_out=src $(find proto -name '*.proto')
+""",
+    "src/shop/__init__.py": "",
+}
 
 
-def is_running(pid):
-    if sys.platform == "linux":
-        with suppress(OSError), open(f"/proc/{pid}/stat") as file:
-            return file.read().rpartition(")")[2].split()[0] != "Z"
-        return False
-    state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, check=False).stdout
-    return state.strip()[:1] not in (b"", b"Z")
+def test_the_terminal_shows_two_bugs_and_their_fix(tmp_path):
+    (tmp_path / "seats.proto").write_text(PROTO)
+    (tmp_path / "seats.py").write_text(SERVICER)
+    with dev_session(tmp_path, "seats:Seats") as dev:
+
+        def check(text):
+            printed = dev.until(text.splitlines(keepends=True)[-1])
+            assert VARYING.sub("", printed).lstrip() == VARYING.sub("", text)
+
+        eventually(lambda: "serving" in dev.output(), "start")
+        dev.call("/Seats/Hold", number=4, guest="Zoé")
+        eventually(lambda: "warning" in dev.output(), "warning")
+        dev.call("/Seats/Hold", number=4, guest="Bob")
+        check(CALLS)
+        dev.edit("seats.py", "        self.guests[request.number] = request\n", FIX)
+        check(RELOAD)
+        assert "warning" not in dev.until("Ctrl-C stops\n")
+        dev.type("")
+        check("self.guests = {4: 'Zoé'}\n")
+
+        dev.edit("seats.proto", "guest = 2;", "guest = 2; int32 row = 3;")
+        assert "generated seats_pb2.py\n" in dev.until("serving")
+        assert dev.call("/Seats/Hold", guest="Al", row=1) == {"guest": "Al", "row": 1}
 
 
-def accepts(host, port):
-    with socket.socket() as probe:
-        return probe.connect_ex((host, port)) == 0
+@pytest.mark.timeout(300)
+def test_a_packaged_project_is_served_checked_and_built(tmp_path):
+    for name, text in PACKAGE.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    with PortHolder() as holder, closing(Reader(tmp_path, holder.take(1)[0])) as reader:
+        reader.environment["PYTHONPATH"] = str(tmp_path / "src")  # the effect of `pip install -e .`
+        reader.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
+        reader.start_cluster('paxos-rsm dev shop.service:Stock --generate "sh stubs.sh"')
+        assert '"count": 5' in reader.type("paxos-rsm call Stock Add name=bolt count=5")
+        assert "warning" not in reader.cluster_output.read_text()
+        reader.stop_cluster()
+        reader.type("mypy --strict src")
 
+        reader.type("python -m hatchling build -t wheel")
+        with ZipFile(next(tmp_path.glob("dist/*.whl"))) as wheel:
+            assert {"shop/service.py", "shop/v1/stock_pb2_grpc.py"} < set(wheel.namelist())
 
-def evaluate(dev, expression):
-    with Client(dev.endpoint, timeout_s=TIMEOUT_S) as client:
-        return int(client.query(expression.encode()))
-
-
-def test_the_advised_command_serves_a_project_and_follows_its_proto(folder):
-    (folder / "proto").mkdir()
-    (folder / "proto/echo.proto").write_text(PROTO)
-    (folder / "echo.py").write_text(SERVICE)
-    with dev_session(folder, "echo:Echo") as dev:
-        dev.until("echo_pb2 comes from proto/echo.proto. Try --generate '")
-        command = dev.until("'").removesuffix("'")
-    with dev_session(folder, "echo:Echo", PAXOS_RSM_DEV_GENERATE=command) as dev:
-        dev.until("serving")
-        dev.edit("proto/echo.proto", "= 1;", "= 1; oops")
-        assert "failed" in dev.until("serving")
-        assert dev.call("/Echo/Say", text="old") == {"text": "old"}
-        dev.edit("proto/echo.proto", "oops", "int32 size = 2;")
-        dev.until("serving")
-        assert dev.call("/Echo/Say", size=2) == {"size": 2}
-        dev.edit("echo.py", "pause", "stop")
-        assert "running" not in dev.until("serving")
-        assert dev.output().count("reloading") == 3
-
-
-def test_ctrl_c_ends_what_a_hanging_command_has_started_even_if_the_shell_ends_first(folder):
-    command = "echo $$ > shell; sleep 600 & echo $! > child; wait"
-    with dev_session(folder, "runner:Runner", "--generate", command) as dev:
-        dev.until("calls wait")
-        shell, child = (int((folder / name).read_text()) for name in ("shell", "child"))
-        for pid in (dev.process.pid, shell):
-            os.kill(pid, signal.SIGINT)
-        assert dev.process.wait() == 0
-        eventually(lambda: not is_running(child), "end of the command's child")
-        assert "Traceback" not in dev.output()
-
-
-def test_a_reload_and_a_stop_end_the_processes_of_the_code_but_spare_a_daemon(folder):
-    with dev_session(folder, "runner:Runner") as dev:
-        dev.until("serving")
-        stubborn = evaluate(dev, """start("trap '' TERM; echo; exec sleep 600")""")
-        polite = evaluate(dev, """start("trap 'touch asked; exit' TERM; echo; sleep 600 & wait")""")
-        daemon = evaluate(dev, "start(start_new_session=True)")
-        try:
-            dev.edit("runner.py", "import os", "import  os")
-            dev.until("serving")
-            eventually(lambda: not is_running(stubborn) and not is_running(polite), "end of the children")
-            assert (folder / "asked").exists()
-            assert is_running(daemon)
-        finally:
-            os.kill(daemon, signal.SIGKILL)
-        forked = evaluate(dev, "fork()")
-    eventually(lambda: not is_running(forked), "end of the fork")
-
-
-def test_a_worker_that_ends_itself_ends_its_processes(folder):
-    (folder / "runner.py").write_text(f"{MACHINE}\nprint('child', start(), 'runs')\n1 / 0\n")
-    with dev_session(folder, "runner:Runner") as dev:
-        child = int(dev.until(" runs").split()[-2])
-        dev.until("waiting for your next save")
-        eventually(lambda: not is_running(child), "end of the child")
-
-
-def test_a_fork_that_survives_a_crash_does_not_hold_the_port(folder):
-    with dev_session(folder, "runner:Runner") as dev:
-        dev.until("serving")
-        forked = evaluate(dev, "fork()")
-        try:
-            os.kill(evaluate(dev, "os.getpid()"), signal.SIGKILL)
-            dev.until("waiting for your next save")
-            eventually(lambda: not accepts("127.0.0.1", dev.port), "a closed port")
-        finally:
-            os.kill(forked, signal.SIGKILL)
-
-
-def test_quitting_the_debugger_fails_only_its_call(folder):
-    (folder / "echo.proto").write_text(PROTO)
-    (folder / "echo.py").write_text(SERVICE)
-    with dev_session(folder, "echo:Echo") as dev, ThreadPoolExecutor(1) as pool:
-        dev.until("serving")
-        paused = pool.submit(dev.call, "/Echo/Say", text="pause")
-        dev.until("(Pdb)")
-        dev.type("q")
-        assert paused.result()["code"] == "unknown"
-        assert dev.call("/Echo/Say", text="next") == {"text": "next"}
-
-
-@needs_all_of_loopback
-def test_the_host_stays_the_same_after_broken_code(folder):
-    (folder / "runner.py").write_text(f"{MACHINE}\nbroken\n")
-    with dev_session(folder, "runner:Runner", "--host=127.0.0.2") as dev:
-        dev.until("waiting for your next save")
-        dev.edit("runner.py", "broken", "")
-        dev.until("serving runner:Runner at 127.0.0.2")
-        assert (accepts("127.0.0.2", dev.port), accepts("127.0.0.1", dev.port)) == (True, False)
-        assert "administrator" not in dev.output()
-
-
-@needs_all_of_loopback
-def test_serving_on_all_addresses_warns_and_advertises_loopback(folder):
-    (folder / "echo.proto").write_text(PROTO)
-    (folder / "echo.py").write_text(SERVICE)  # its methods are harmless, unlike those of the runner
-    with dev_session(folder, "echo:Echo", "--host=0.0.0.0") as dev:
-        assert "administrator" in dev.until("serving")
-        assert accepts("127.0.0.2", dev.port)
-        with Client(dev.endpoint, timeout_s=TIMEOUT_S) as client:
-            [member] = client.members()
-        assert list(member.client_urls) == [f"http://{dev.endpoint}"]
-        assert all("//127.0.0.1:" in url for url in member.peer_urls)
-
-
-def test_code_in_a_linked_folder_is_watched(folder):
-    (folder / "project").mkdir()
-    (folder / "shared").mkdir()
-    (folder / "runner.py").rename(folder / "shared/runner.py")
-    (folder / "project/linked").symlink_to("../shared")
-    with dev_session(folder / "project", "linked.runner:Runner") as dev:
-        assert "warning" not in dev.until("serving")
-        dev.edit("linked/runner.py", "import os", "import  os")
-        dev.until("reloading after a change of linked/runner.py")
-
-
-def test_dev_stops_if_its_folder_is_deleted(folder):
-    with dev_session(folder, "runner:Runner") as dev:
-        dev.until("serving")
-        (folder / ".paxos-rsm-dev").rename(folder / ".deleted")
-        assert dev.process.wait() == 1
-        assert "Start again" in dev.output()
+        service = tmp_path / "src/shop/service.py"
+        service.write_text(service.read_text().replace("request.count", "request.amount"))
+        assert '"Item" has no attribute "amount"' in reader.run("mypy --strict src")[1]

@@ -27,7 +27,6 @@ def reader(tmp_path, monkeypatch):
     [
         "README.md",
         "docs/start/tutorial.md",
-        "docs/build/state.md",
     ],
 )
 def test_a_page_prints_what_it_shows(reader, page):

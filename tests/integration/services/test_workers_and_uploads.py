@@ -1,11 +1,13 @@
-"""The workers and uploads of docs/build/not-replicated.md, while random members are killed."""
+"""The workers and uploads in programs/, while random members are killed."""
 
 import runpy
+import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from importlib import import_module
 from itertools import count
+from pathlib import Path
 from random import Random
 from threading import Event, Thread
 from types import SimpleNamespace
@@ -16,14 +18,13 @@ import pytest
 from paxos_rsm.grpcio import FailoverChannel
 from tests.integration.services.bank import CHANNEL_OPTIONS
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
-from tests.manual import blocks
 from tests.support.forms import long_only
 from tests.support.protos import generate
 
 KILLS, WORKERS, UPLOADERS = 8, 6, 3
 OPTIONS = [*CHANNEL_OPTIONS, ("grpc.max_reconnect_backoff_ms", 500)]
 BOTH = '''
-"""The guide's two services in one cluster."""
+"""Two services in one cluster."""
 import json, files, jobs
 
 class Both(files.Files, jobs.Jobs):
@@ -43,9 +44,7 @@ def parts_of(name):
 @long_only
 @pytest.mark.timeout(900)
 def test_every_job_finishes_once_and_every_upload_is_whole(new_cluster, tmp_path, monkeypatch, tell):
-    for file, _, text in blocks("docs/build/not-replicated.md"):
-        if file:
-            (tmp_path / file).write_text(text)
+    shutil.copytree(Path(__file__).with_name("programs"), tmp_path, dirs_exist_ok=True)
     (tmp_path / "both.py").write_text(BOTH)
     generate(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)

@@ -2,7 +2,7 @@
 
 from typing import Self
 
-GUIDE = "(docs/build/state.md)"
+GUIDE = "(docs/services/state.md)"
 QUOTED_CHARS = 60
 """Maximum characters of a key or a name from a state that an error repeats."""
 

@@ -1,0 +1,221 @@
+"""Types the guides on services in their order, in one folder, and checks that the result is examples/bank."""
+
+import re
+import signal
+from contextlib import closing
+
+import httpx
+import jwt
+import pytest
+
+from paxos_rsm.testing import PortHolder
+from tests.integration.manual.bank_folder import edit, steps, write_bank
+from tests.integration.manual.reader import Reader
+from tests.integration.terminal import typed
+from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.manual import ROOT
+from tests.support.protos import generate
+
+pytestmark = pytest.mark.manual
+
+TIMES = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms")
+EXAMPLE_FILES = "bank.proto", "bank.py", "test_bank.py"
+
+
+class BankReader(Reader):
+    """Also edits files, starts servers by hand, and looks at the terminal of ``paxos-rsm dev``."""
+
+    def __init__(self, folder, port):
+        super().__init__(folder, port)
+        self.environment["PAXOS_RSM_COMMAND_TIMEOUT"] = "1m"
+        self.members = {}
+        """The process that each line with member.sh has started."""
+
+    def follow(self, page, begin="", end=""):
+        for step in steps(page, begin, end):
+            if step.is_edit:
+                self.edit(step._replace(text=self.here(step.text)))
+            elif step.language == "console":
+                self.console(step.text)
+            elif step.language == "sh":
+                self.enter(step.text)
+            elif step.language == "text":
+                self.wait_for_terminal(step.text)
+            else:
+                assert step.language == "mermaid", step
+
+    def edit(self, step):
+        has_dev = self.cluster and self.cluster.poll() is None and "paxos-rsm dev" in self.cluster.args[-1]
+        if not has_dev or step.language == "sh":
+            edit(self.folder, step)
+            return
+        starts = self.cluster_output.read_text().count("serving")
+        edit(self.folder, step)
+        eventually(lambda: self.cluster_output.read_text().count("serving") > starts, "reload")
+
+    def enter(self, block):
+        for line in typed(block):
+            if line.startswith("paxos-rsm server"):
+                self.start_server(line)
+            elif line.startswith("sh member.sh"):
+                self.stop_cluster()
+                self.start_member(self.here(line))
+            else:
+                self.shell(line)
+
+    def wait_for_terminal(self, text):
+        def is_shown():
+            printed = TIMES.sub("", self.cluster_output.read_text())
+            return all(line in printed for line in TIMES.sub("", text).splitlines())
+
+        eventually(is_shown, f"{text} in {self.cluster_output}")
+
+    def start_server(self, line):
+        """The page leaves the peer port at its default."""
+        self.stop_cluster()
+        line = self.here(f"exec {line} --listen-peer-urls http://127.0.0.1:2380")
+        self.cluster, self.cluster_output = self.start(line)
+        self.wait_for_terminal("ready to serve")
+
+    def start_member(self, line):
+        self.members[line], output = self.start(f"exec {line}")
+        return output
+
+    def stop_member(self, line):
+        self.members[line].send_signal(signal.SIGINT)
+        assert self.members[line].wait() == 0
+
+    def restart(self, *lines):
+        for line in lines:
+            self.stop_member(line)
+            output = self.start_member(line)
+            eventually(lambda output=output: "ready to serve" in output.read_text(), f"start in {output}")
+
+
+def follow_write(reader):
+    """docs/services/write.md"""
+    reader.follow("write")
+    assert "call bank.Bank/Deposit" in reader.type("paxos-rsm log")
+
+
+def follow_state(reader):
+    """docs/services/state.md"""
+    reader.follow("state")
+    assert "warning" not in reader.cluster_output.read_text()
+
+
+def follow_test(reader):
+    """docs/services/test.md"""
+    reader.stop_cluster()
+    reader.follow("test", end="## What the tester checks")
+
+    code = reader.folder / "bank.py"
+    correct = code.read_text()
+    booking, check = "        self.book(request.target, request.cents)\n", "        if self.balance("
+    code.write_text(correct.replace(booking, "").replace(check, booking + check))
+    [failure] = steps("test", "## What the tester checks", "## Test with faults")
+    assert failure.text.strip() in reader.run("python -B -m pytest -q test_bank.py")[1]
+    code.write_text(correct)
+
+    reader.follow("test", "## Test with faults")
+
+
+def follow_call(reader):
+    """docs/services/call.md. tests/interop runs its program for Node.js, and its web page in a browser."""
+    reader.follow("call", end="## A web page")
+
+
+def follow_secure(reader):
+    """docs/services/secure.md"""
+    reader.follow("secure")
+
+    def pay(secret, expiry):
+        token = jwt.encode({"sub": "ann", "exp": expiry}, secret)
+        url = reader.here("http://127.0.0.1:2379/Web/Pay")
+        headers = {"Authorization": f"Bearer {token}"}
+        body = {"source": "ann", "target": "bob", "cents": 1}
+        return httpx.post(url, json=body, headers=headers, trust_env=False, timeout=TIMEOUT_S).status_code
+
+    secret = reader.environment["BANK_SECRET"]
+    assert [pay(secret, 2**33), pay(secret[::-1], 2**33), pay(secret, 1)] == [200, 401, 401]
+
+
+def follow_change(reader):
+    """docs/services/change.md. It also goes back after the first member."""
+    reader.environment["PAXOS_RSM_PAUSE_TIMEOUT_MS"] = "600000"
+    code = reader.folder / "bank.py"
+    reader.follow("change", end="Our bank has a bug")
+    eventually(lambda: reader.run("paxos-rsm endpoint health")[0] == 0, "healthy members")
+    reader.follow("change", "Our bank has a bug", "## Fix a command")
+    first, second, third = reader.members
+
+    earlier = code.read_text()
+    reader.follow("change", "## Fix a command", "Now restart the members")
+    later = code.read_text()
+    reader.restart(first)
+    eventually(lambda: "commands wait" in reader.run("paxos-rsm status")[1], "pause")
+    code.write_text(earlier)
+    reader.restart(first)
+    assert "bob" in reader.type("paxos-rsm call Bank GetAccount name=bob")
+    assert '"500"' in reader.type("paxos-rsm call Bank Deposit name=ann cents=0")
+
+    code.write_text(later)
+    reader.restart(first, second)
+    assert "commands wait" in reader.run("paxos-rsm status")[1]
+    assert '"500"' in reader.type("paxos-rsm call Bank GetAccount name=ann")
+    reader.restart(third)
+    reader.follow("change", "Now restart the members", "Then restart the members")
+    reader.restart(first, second, third)
+    reader.follow("change", "Then restart the members")
+    for line in reader.members:
+        reader.stop_member(line)
+
+    reader.python(
+        "from bank import Bank\n"
+        "from paxos_rsm.testing import ServiceTester\n"
+        'print(ServiceTester(Bank, backup="before.db").machine.accounts["ann"].history[0].cents)  # 500\n'
+    )
+
+
+@pytest.mark.timeout(1200)
+def test_from_an_empty_folder_to_the_example(tmp_path):
+    with PortHolder() as holder, closing(BankReader(tmp_path, holder.take_row(6)[0])) as reader:
+        follow_write(reader)
+        follow_state(reader)
+        follow_test(reader)
+        follow_call(reader)
+        follow_secure(reader)
+        follow_change(reader)
+    for name in EXAMPLE_FILES:
+        assert (tmp_path / name).read_text() == (ROOT / "examples/bank" / name).read_text("utf-8"), name
+
+
+@pytest.fixture
+def reader(tmp_path):
+    """A reader who has the files of the first page."""
+    write_bank(tmp_path, "write")
+    with PortHolder() as holder, closing(BankReader(tmp_path, holder.take_row(6)[0])) as reader:
+        yield reader
+
+
+def test_a_local_cluster_keeps_its_data_through_a_change_of_the_proto(reader):
+    reader.start_cluster("paxos-rsm cluster --machine bank:Bank")
+    reader.type("paxos-rsm call Bank Deposit name=ann cents=5")
+    reader.stop_cluster()
+    proto = reader.folder / "bank.proto"
+    proto.write_text(proto.read_text().replace("DepositRequest {", "DepositRequest { string note = 3;"))
+    generate(reader.folder)
+    reader.start_cluster("paxos-rsm cluster --machine bank:Bank")
+    assert '"cents": "6"' in reader.type("paxos-rsm call Bank Deposit name=ann cents=1 note=new")
+
+
+def test_the_service_port_answers_the_request_of_the_web_page(reader):
+    [script] = steps("call", "## A web page")
+    origin = "http://localhost:8000"
+    urls = "--listen-client-urls http://127.0.0.1:2379 --listen-service-urls http://127.0.0.1:2382"
+    reader.start_server(f"paxos-rsm server --machine bank:Bank {urls} --service-cors {origin}")
+    [url] = re.findall(r'fetch\("(.*?)"', reader.here(script.text))
+    body, headers = {"name": "ann", "cents": 1}, {"Origin": origin}
+    response = httpx.post(url, json=body, headers=headers, trust_env=False, timeout=TIMEOUT_S)
+    assert response.headers["access-control-allow-origin"] == origin
+    assert script.text.endswith(f"// {response.text.strip()}\n")
