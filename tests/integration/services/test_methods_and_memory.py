@@ -1,12 +1,13 @@
 """While memory is short, a member keeps the requests of working methods, but not permanently."""
 
 from concurrent.futures import ThreadPoolExecutor
-from threading import Event
+from threading import Event, Thread
 
 import httpx
 import pytest
 
 from paxos_rsm.config import Tuning
+from paxos_rsm.servicer.unreplicated import threads as method_threads
 from paxos_rsm.wire import memory_budget
 from paxos_rsm.wire.limits import MIB
 from tests.integration.services import desks
@@ -91,3 +92,27 @@ def test_endless_methods_give_up_their_memory(member, script, monkeypatch, waits
         may_end.set()
         for each in calls:
             each.cancel()
+
+
+def test_a_burst_hands_each_response_to_the_budget_before_it_makes_the_next(member, script, monkeypatch):
+    made, answered, uncounted = [], [], []
+    answer = method_threads._answer
+
+    class QuickThread(Thread):
+        """Has ended before the event loop goes on, as that of a quick method usually has."""
+
+        def start(self):
+            super().start()
+            self.join()
+
+    @script
+    def _(*_):
+        uncounted.append(len(made) - len(answered))
+        made.append(True)
+        return LARGE
+
+    monkeypatch.setattr(method_threads, "Thread", QuickThread)
+    monkeypatch.setattr(method_threads, "_answer", lambda *arguments: answered.append(answer(*arguments)))
+    calls = [member.stub.One.future(Slip()) for _ in range(CALLS)]
+    assert [each.result() for each in calls] == [LARGE] * CALLS
+    assert uncounted == [0] * CALLS
