@@ -377,7 +377,7 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     assert "caller ann" in reader.type("paxos-rsm log")
     reader.wait_until_well()
 
-    (pack,) = re.findall("`(openssl pkcs12 [^`]*)`", (ROOT / "docs/operate/monitoring.md").read_text())
+    (pack,) = re.findall("`(openssl pkcs12 [^`]*)`", (ROOT / "docs/operate/monitor.md").read_text())
     browser = "curl -sS --cacert paxos/certs/ca.crt --cert-type P12 --cert root.p12:secret"
     assert "<html" in reader.type(
         f"{pack} -passout pass:secret; {browser} https://{computers.addresses['db1']}:2379/"
