@@ -117,7 +117,8 @@ def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path
 
     def read(after, count):
         with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
-            with kv.object(Seats, name).watch(Seats.news, after=after) as news:
+            seats = kv.object(Seats, name)
+            with seats.watch(Seats.news, after=after) as news:
                 return [news.next(TIMEOUT_S) for _ in range(count)]
 
     cluster = new_cluster(1, objects={"seats": Seats, "halls/": Seats})
