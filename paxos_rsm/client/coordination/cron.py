@@ -6,9 +6,7 @@ line has that time, the expression and the time zone: ``1766750400 0 30 2 * * * 
 
 import re
 from bisect import bisect
-from contextlib import suppress
-from datetime import UTC, datetime, timezone, tzinfo
-from zoneinfo import ZoneInfo
+from datetime import datetime
 
 from paxos_rsm.client.coordination.intervals import ScheduledRun, Timetable, clock_ms, log
 from paxos_rsm.client.kv.commands import to_bytes
@@ -18,14 +16,7 @@ from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import is_seconds
-from paxos_rsm.util.missing_packages import needs_extra
-
-with needs_extra("cron", "run_cron"):
-    from cronsim import CronSim, CronSimError
-
-ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
-ALIASES |= {"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@midnight": "0 0 * * *"}
-HINT = "Give five fields without the command, or six with the seconds first"
+from paxos_rsm.util.cron import CronTimes
 
 
 class CronTimetable(Timetable):
@@ -48,27 +39,12 @@ class CronTimetable(Timetable):
             raise InvalidArgument(f"max_delay_s={max_delay_s!r} is not a time of at least 0 seconds")
         self._max_delay_s = max(max_delay_s, 1)  # even a punctual run begins slightly late
         name = to_bytes(name)
-        self._name, self._zone = shown(name), _zone(tz)
-        fields = ALIASES.get(text := str(expression).strip().lower(), text).split()
-        # cronsim applies Debian's rules for daylight saving time only to five fields, so the seconds are added later.
-        seconds = fields.pop(0) if len(fields) == 6 else "0"
-        self._minutes = " ".join(fields)
-        try:
-            # Parses the seconds field as if it were minutes, which have the same range.
-            self._seconds = sorted(CronSim(f"{seconds} * * * *", datetime.min).minutes)
-            self._after_s(0)  # raises if the expression is invalid or never matches
-        except (CronSimError, StopIteration) as error:
-            why = f"{error}. {HINT}" if str(error) else "It never matches"
-            raise InvalidArgument(f"{expression!r} is not a valid cron expression: {why}") from None
+        self._name = shown(name)
+        times = CronTimes(expression, tz)
+        self._zone, self._after_s = times.zone, times.after_s
         self._cron_key = name + b"/cron"
-        self._schedule = f"{seconds} {self._minutes} {self._zone}".encode()
+        self._schedule = times.text.encode()
         self._since_ms = self._current_ms = self._next_ms = 0
-
-    def _after_s(self, now_s: int) -> int:
-        """Returns the first scheduled time after ``now_s``. In a repeated hour, cronsim may first yield past times."""
-        minutes = CronSim(self._minutes, datetime.fromtimestamp(now_s - 60, self._zone))
-        times = (int(minute.timestamp()) + second for minute in minutes for second in self._seconds)
-        return next(at_s for at_s in times if at_s > now_s)
 
     def interval_at(self, now_ms: int) -> tuple[int, int]:
         """Returns the last scheduled time up to ``now_ms``, and the next one. Caches the pair."""
@@ -108,15 +84,3 @@ class CronTimetable(Timetable):
             log.warning("skipping the run of %s at %s, %d s late; see max_delay_s", self._name, at, late_s)
             self._since_ms = at_ms
         return at_ms > self._since_ms
-
-
-def _zone(tz: object) -> tzinfo:
-    """Returns the time zone for ``tz``, which is a tzinfo or a name. Raises InvalidArgument if it is unknown.
-
-    A pytz zone would give wrong offsets, so it is looked up again by its name.
-    """
-    if isinstance(tz, timezone | ZoneInfo):
-        return tz
-    with suppress(KeyError, ValueError, OSError):
-        return UTC if str(tz).strip().upper() == "UTC" else ZoneInfo(str(tz).strip())
-    raise InvalidArgument(f"tz={tz!r} is not a known time zone; give a name such as 'Europe/Berlin'")
