@@ -18,6 +18,7 @@ from paxos_rsm.servicer.messages.calls import (
     metadata_of,
 )
 from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.servicer.state.declared.marked_methods import MarkedMethod
 from paxos_rsm.servicer.unreplicated.commands import CallCommands
 from paxos_rsm.servicer.unreplicated.link import CallLink
 
@@ -210,6 +211,8 @@ class WithoutState:
         attribute = getattr_static(service, name, None)
         if isfunction(attribute) or isinstance(attribute, staticmethod | classmethod):
             return attribute.__get__(self, service)
+        if isinstance(attribute, MarkedMethod):
+            raise ContextMisused(f"only a command or a task can use self.{name}. Call a command that does")
         raise ContextMisused(NO_STATE.format(name))
 
     def __setattr__(self, name: str, value: object) -> NoReturn:

@@ -12,8 +12,8 @@ CLEANUP_S = 1.0
 """Seconds that a stop waits for the threads of ended calls. One that is blocked may never learn of the end."""
 
 
-async def drain_methods(methods: Collection[MethodThreads], grace_s: float) -> float:
-    """Takes at most ``grace_s`` seconds, and returns the rest of them."""
+async def drain_methods(methods: Collection[MethodThreads], grace_s: float) -> None:
+    """Takes at most ``grace_s`` seconds."""
     now = asyncio.get_running_loop().time
     end = now() + grace_s
 
@@ -31,7 +31,6 @@ async def drain_methods(methods: Collection[MethodThreads], grace_s: float) -> f
     for threads in methods:
         threads.end_calls()
     await _wait_until_idle(methods, min(now() + CLEANUP_S, end))
-    return max(0.0, end - now())
 
 
 async def _wait_until_idle(methods: Iterable[MethodThreads], end: float) -> None:

@@ -35,6 +35,8 @@ class MissingFields:
         return self._draws[key]
 
     def _find(self, record: RecordClass, name: str) -> Callable[[], Any] | None:
+        if self._classes.hints[record.name][name].holds_calls:
+            return dict
         is_new = name not in self._old_shape.get(record.name, {})
         default = record.default_of(name)
         if default is None:
