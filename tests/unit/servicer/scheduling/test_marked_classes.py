@@ -1,0 +1,187 @@
+"""What a class with ``@scheduled`` or ``@task`` may look like, and how it may change while calls are pending."""
+
+import json
+from datetime import timedelta  # noqa: F401 (the classes below name it)
+
+import pytest
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.grpcio import ServiceMachine, scheduled, task  # noqa: F401
+from paxos_rsm.machines.base import CLOCK, Timeout
+from tests.support.planner import Planner, PlannerLog
+from tests.support.till import restored
+from tests.support.vault import stubs
+
+
+def service(body, *bases):
+    """Returns a class with this body, whose lines are separated by semicolons."""
+    names = {"bases": bases or (Planner,)}
+    lines = [f"    {line.strip()}" for line in body.split(";")]
+    exec("\n".join(["class Changed(*bases):", *lines]), globals() | names, names)
+    return names["Changed"]
+
+
+@pytest.mark.parametrize(
+    ("body", "word"),
+    [
+        ("@scheduled; async def work(self): ...", "async"),
+        ("@scheduled; def work(self): yield", "yield"),
+        ("@scheduled; def work(self, text): ...", "annotation"),
+        ("@scheduled; def work(self, *texts: str): ...", "ordinary"),
+        ("@scheduled; def work(self) -> int: ...", "result"),
+        ("@scheduled; def work(self, lock: type(__import__('threading').Lock())): ...", "saved"),
+        ("@scheduled(every=5); def work(self, text: str): ...", "default"),
+        ("@scheduled(every=0); def work(self): ...", "millisecond"),
+        ("@scheduled(every='0 3 * * *'); def work(self): ...", "time zone"),
+        ("@scheduled(every=5, tz='UTC'); def work(self): ...", "cron"),
+        ("@scheduled(every='10m', tz='UTC'); def work(self): ...", "five fields"),
+        ("@scheduled(every='0 3 * * *', tz='Mars'); def work(self): ...", "time zone"),
+        ("@task(timeout=1); def work(self, text: str): ...", "call"),
+        ("@task(timeout=None); def work(self, call): ...", "timeout"),
+        ("@task(timeout=1, backoff=5); def work(self, call): ...", "list"),
+        ("@task(timeout=1, concurrency=0); def work(self, call): ...", "concurrency"),
+        ("@scheduled; def DoOther(self): ...", "proto"),
+        ("@scheduled; def digest(self): ...", "renamed"),
+        ("@scheduled; def work(self): ...; alias = work", "once"),
+        ("undo_exceptions = False", "undo"),
+        ("def dump(self): ...; def load(self, state): ...", "declared"),
+    ],
+)
+def test_a_class_that_cannot_work_is_refused(body, word):
+    with pytest.raises((TypeError, ValueError), match=word):
+        service(body)()
+
+
+def test_pending_calls_alone_are_a_state():
+    cls = service(
+        "def Do(self, request, context): ...; @scheduled; def work(self): ...",
+        ServiceMachine,
+        stubs.VaultServicer,
+    )
+    assert json.loads(cls().dump())["state"] == {}
+
+
+def test_the_format_of_the_shape_and_of_the_calls():
+    log = PlannerLog(service("@scheduled(every=timedelta(minutes=1)); def tick(self): ..."))
+    log.do("self.send.schedule('a', key='k'), self.send.schedule('b', key='l')")
+    (attempt,) = log.start(1)
+    dump = json.loads(log.machine.dump())
+    shape = dump["shape"]["self"]
+    assert shape["send"] == "task(text: str, expression?: str)"
+    assert shape["empty"] == "scheduled(boxes: list[Box])"
+    assert shape["tick"] == "scheduled() every 60000 ms"
+    assert dump["state"]["send"]["k"] == {
+        "due_ms": 1_700_000_011_000,
+        "args": {"text": "a"},
+        "id": {"$": "UUID", "value": attempt.call.id},
+        "attempts": 1,
+        "running": True,
+    }
+    assert dump["state"]["send"]["l"]["turn"] == 1
+    repetition = {"due_ms": 1_700_000_040_000, "args": {}, "every": "60000 ms"}
+    assert dump["state"]["tick"] == {"$": "dict", "value": [[None, repetition]]}
+
+
+def test_damaged_calls_are_refused_at_the_load():
+    log = PlannerLog()
+    log.do("self.note.schedule('a')")
+    snapshot = b"".join(log.machine.snapshot()).replace(b'"due_ms"', b'"due_xx"')
+    with pytest.raises(MachineFailed, match="damaged"):
+        Planner().restore([snapshot])
+
+
+# ---- changed code ------------------------------------------------------------------------------------------------
+
+FIRST = "@scheduled; def remind(self, order: int): ..."
+SHOWS = "self.seen.append(repr(order))"
+
+
+def deployed(body, *, is_pending):
+    """Returns a log whose code has changed from FIRST, and whose due calls have run."""
+    log = PlannerLog(service(FIRST))
+    if is_pending:
+        log.do("self.remind.schedule(7, after=1, key='k')")
+    terms = log.machine._rsm_logged_terms
+    log.time_out([terms.pausing_timeout()])
+    cls = service(body)
+    log.machines = [restored(cls(), log.machine) for _ in range(2)]
+    log.time_out([Timeout(CLOCK, log.time_ms), *log.machine.announcements(log.machine.versions, None)])
+    log.advance(1000)
+    return log
+
+
+def loaded(body, *, is_pending):
+    log = PlannerLog(service(FIRST))
+    if is_pending:
+        log.do("self.remind.schedule(7, after=1, key='k')")
+    changed = PlannerLog(service(body))
+    for machine in changed.machines:
+        machine.load(log.machine.dump())
+    changed.advance(1000)
+    return changed
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        f"@scheduled; def remind(self, order: int, tone: str = 'kind'): {SHOWS}",
+        f"@scheduled; def remind(self, order: int): {SHOWS}; @task(timeout=1); def added(self, call): ...",
+    ],
+)
+def test_a_change_that_harms_no_pending_call_needs_no_version(body):
+    assert loaded(body, is_pending=True).seen == ["7"]
+
+
+HARMFUL = [
+    "@scheduled; def nudge(self, order: int): ...",
+    "@scheduled; def remind(self, number: int): ...",
+    "@scheduled; def remind(self, order: str): ...",
+    "@scheduled; def remind(self, order: int, tone: str): ...",
+    "@scheduled; def remind(self): ...",
+    "remind: int = 0",
+]
+
+
+@pytest.mark.parametrize("body", HARMFUL)
+def test_any_other_change_needs_a_migration_only_while_calls_are_pending(body):
+    assert loaded(body, is_pending=False).seen == []
+    with pytest.raises(MachineFailed, match="remind"):
+        loaded(body, is_pending=True)
+    with pytest.raises(MachineFailed, match="remind"):
+        deployed(f"code_version = 2; {body}", is_pending=True)
+
+
+def renamed(state):
+    state["nudge"] = state.pop("remind")
+    for call in state["nudge"].values():
+        call["args"]["order"] = str(call["args"]["order"])
+    return state
+
+
+@pytest.mark.parametrize(("is_pending", "seen"), [(True, ["'7'"]), (False, [])])
+def test_a_migration_carries_calls_over_and_works_without_any(is_pending, seen):
+    body = f"code_version = 2; migrations = {{2: renamed}}; @scheduled; def nudge(self, order: str): {SHOWS}"
+    assert deployed(body, is_pending=is_pending).seen == seen
+
+
+def without_time(state):
+    del state["remind"]["k"]["due_ms"]
+    return state
+
+
+def test_a_migration_that_damages_a_call_is_refused():
+    with pytest.raises(MachineFailed, match="remind"):
+        deployed(f"code_version = 2; migrations = {{2: without_time}}; {FIRST}", is_pending=True)
+
+
+def with_two_tasks(state):
+    state["send"] = {key: {"due_ms": 0, "args": {"text": key}} for key in "ab"}
+    return state
+
+
+def test_a_migration_can_make_the_calls_of_a_task():
+    log = deployed(f"code_version = 2; migrations = {{2: with_two_tasks}}; {FIRST}", is_pending=False)
+    attempts = log.start()
+    for each in attempts:
+        log.finish(each.run())
+    assert (log.seen, len({each.id for each in attempts})) == (["a", "b"], 2)
