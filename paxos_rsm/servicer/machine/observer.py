@@ -14,6 +14,10 @@ class CallObserver:
     def note_exception(self, error: Exception) -> None:
         """Receives the uncaught exception of a step or a query. A result omits it, because members compare results."""
 
+    def note_failed_step(self, path: str, error: Exception) -> None:
+        """Receives the uncaught exception of a step first, with the path of its method."""
+        self.note_exception(error)
+
     def note_writing_query(self, method: UserMethod, attribute: str) -> None:
         """Learns of a query that fails because it has changed this attribute. The state no longer shows that."""
 
