@@ -11,6 +11,7 @@ It runs on ``lab/engine``, which has the event loop, processes, machines and dis
     surroundings   everything else that a program may use: clocks, randomness, threads
     not_simulated  the error for operations that cannot be simulated
     servers        a cluster of real servers
+    workers        runs the attempts of a service's tasks, instead of threads
     rules          checks the rules of the protocol on them
     random_faults  injects the faults
     rot            flipped bits on the disks of servers
