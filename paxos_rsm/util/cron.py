@@ -1,14 +1,12 @@
-"""The times of a cron expression. Importing this module needs the extra ``cron``."""
+"""The times of a cron expression."""
 
 from contextlib import suppress
 from datetime import UTC, datetime, timezone, tzinfo
 from zoneinfo import ZoneInfo
 
-from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.util.missing_packages import needs_extra
+from cronsim import CronSim, CronSimError
 
-with needs_extra("cron", "a cron expression"):
-    from cronsim import CronSim, CronSimError
+from paxos_rsm.errors import InvalidArgument
 
 ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 ALIASES |= {"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@midnight": "0 0 * * *"}

@@ -5,12 +5,10 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, Self, TypeAlias, TypeVarTuple, overload
+from typing import Any, Generic, NamedTuple, Protocol, Self, TypeAlias, TypeVarTuple, overload
 
 from paxos_rsm.servicer.state.declared.marked_methods import MarkedMethod
-
-if TYPE_CHECKING:
-    from paxos_rsm.util.cron import CronTimes
+from paxos_rsm.util.cron import CronTimes
 
 __tracebackhide__ = True  # pytest: show only the user's lines
 
@@ -65,7 +63,7 @@ class ScheduledMethod(MarkedMethod, Generic[*Ts]):
     """A method with :func:`scheduled`, as an attribute of its class."""
 
     interval_ms = 0
-    cron: "CronTimes | None" = None
+    cron: CronTimes | None = None
 
     def __init__(
         self,
@@ -89,8 +87,6 @@ class ScheduledMethod(MarkedMethod, Generic[*Ts]):
     def _repeat_by_cron(self, expression: str, tz: str | tzinfo | None) -> None:
         if tz is None:
             raise TypeError(f"every={expression!r} must be a cron expression with a time zone: {EVERY}")
-        from paxos_rsm.util.cron import CronTimes  # it needs an extra
-
         self.cron = CronTimes(expression, tz)
         self.every = self.cron.text
 
@@ -187,7 +183,7 @@ def scheduled(
 
     :param every: also calls it at each multiple of this duration, or at the times of this cron expression. A number
         counts as seconds. Missed times give one run.
-    :param tz: the time zone of a cron expression, such as ``"Europe/Berlin"``. Cron needs the extra ``cron``.
+    :param tz: the time zone of a cron expression, such as ``"Europe/Berlin"``.
     """
     mark = partial(ScheduledMethod, every=every, tz=tz)
     return mark if function is None else mark(function)

@@ -2,8 +2,6 @@
 
 import asyncio
 import math
-import subprocess
-import sys
 import time
 from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
@@ -234,10 +232,3 @@ async def test_wrong_arguments_are_refused_before_anything_is_sent(kv, server, e
     with pytest.raises(InvalidArgument, match=word):
         await kv.run_cron("job", expression, forever, **options)
     assert not server.received
-
-
-@pytest.mark.slow
-def test_a_missing_extra_is_named():
-    code = "import sys, paxos_rsm; sys.modules['cronsim'] = None; paxos_rsm.Client().run_cron('a', '@daily', print)"
-    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert "ModuleNotFoundError: run_cron needs the package `cronsim`: " in ended.stderr
