@@ -17,6 +17,7 @@ import pytest
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.compatibility import COMMIT, VERSION
 from tests.integration.deployment.units import skip_without_units
+from tests.integration.manual.bank_folder import Step, edit, write_bank
 from tests.integration.services.bank import CLASS, release
 from tests.interop.computers import HOME, Computers
 from tests.interop.deployment_pages import (
@@ -350,6 +351,30 @@ def test_a_state_machine_is_deployed_backed_up_upgraded_and_repaired(computers, 
     reader.type("backup=repaired.db\n" + restore)
     reader.wait_until_well()
     assert submit(0) == "21 at version 2"
+
+
+@pytest.mark.timeout(900)
+def test_the_bank_of_the_earlier_pages_is_deployed_and_changed(computers, tmp_path):
+    reader = Reader(computers)
+    build(ROOT, reader.fourth.path(f"{HOME}/dist"))
+    issue, call = section(PAGE, "Call the service")
+    change, try_out, roll_out, refused = section(PAGE, "Deploy a change")
+    write_bank(tmp_path, "change")
+    package(tmp_path, "1.0", reader.fourth.path(HOME))
+    for host in SERVERS:
+        computers[host].type("nft add rule inet page input tcp dport 2382 accept")
+    for step in (*steps_of_the_bank(), issue):
+        reader.type(step)
+    reader.wait_until_well()
+    reader.console(call)
+
+    edit(tmp_path, Step("diff", change, saved_as="", appended_to=""))
+    package(tmp_path, "1.1", reader.fourth.path(HOME))
+    assert "no differences" in reader.type(try_out)
+    reader.type(roll_out)
+    reader.console(refused)
+    assert '"cents": "5"' in reader.type("paxos-rsm call Bank GetAccount name=ann")
+    reader.wait_until_well()
 
 
 @pytest.mark.timeout(1200)
