@@ -3,6 +3,9 @@
 import asyncio
 from contextlib import asynccontextmanager
 
+from prometheus_client.parser import text_string_to_metric_families
+
+from paxos_rsm.util.addresses import host_and_port
 from tests.stage import staged
 
 REQUEST_BYTES_MAX = 4_096
@@ -44,3 +47,11 @@ async def http_stage(**settings):
     }
     async with staged(settings=ports | settings, request_bytes_max=REQUEST_BYTES_MAX) as stage:
         yield HttpStage(stage)
+
+
+async def scrape(stage):
+    """Returns all samples of the server's /metrics."""
+    reader, writer = await asyncio.open_connection(*host_and_port(stage.endpoint))
+    writer.write(LAST % b"/metrics")
+    families = text_string_to_metric_families((await reader.read()).partition(b"\r\n\r\n")[2].decode())
+    return [sample for family in families for sample in family.samples]

@@ -11,6 +11,7 @@ the module of its subject, with its limits and remedies:
 - ``missing_members``: why a member does not answer
 - ``progress``: elections, waiting writes, slow disks and lag
 - ``state_machine``: replicas that differ, and commands that raise
+- ``pending_calls``: scheduled commands and tasks that fail or are late
 - ``capacity``: the quota and memory
 - ``clocks`` and ``backups``
 - ``one_server``: a server's files, disk and certificates
