@@ -72,10 +72,10 @@ class Schedule:
                 return  # with a new ID, the other system would do the work twice
             self.cancel(service, name, key)
 
+        if key is None:  # a test that begins with a dump can draw the IDs in that dump again
+            key = next(each for each in uuids if each not in queues.calls[name])
         if method.is_task:
-            entry["id"] = next(uuids)
-        if key is None:
-            key = entry["id"] if method.is_task else next(uuids)
+            entry["id"] = key if order.key is None else next(uuids)
         queues.insert(name, key, entry)
 
     def _are_equal(self, method: MarkedMethod, first: dict[str, Any], second: dict[str, Any]) -> bool:
