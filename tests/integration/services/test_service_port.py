@@ -1,7 +1,6 @@
 """What a caller can and cannot do at the service port of a server with TLS."""
 
 import asyncio
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import product
 
@@ -12,16 +11,15 @@ from cryptography.hazmat.primitives import hashes, serialization
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.rpc.error_details_pb2 import BadRequest
 
-from paxos_rsm import Server, ServerConfig
+from paxos_rsm import Server
 from paxos_rsm._proto import reflection_pb2
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.etcd.gateway.gateway_calls import routes
 from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
 from paxos_rsm.grpcio import caller_of
 from paxos_rsm.testing import PortHolder
-from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError
-from tests.integration.waiting import TIMEOUT_S
+from tests.integration.services.doors import Doors
 from tests.stage import until
 from tests.support import feed  # noqa: F401 (a proto of this process that the server does not serve)
 from tests.support.certificates import Authority
@@ -38,43 +36,6 @@ class Naming(Till):
 
     def Get(self, request, context):
         return Entry(note=caller_of(context))
-
-
-class Doors:
-    def __init__(self, folder, ports):
-        self.admins, self.callers = Authority(folder / "admins"), Authority(folder / "callers")
-        self.client, self.peer, self.service = (f"127.0.0.1:{port}" for port in ports)
-        files = self.admins.server()
-        own = {"cert_file": files.cert_file, "key_file": files.key_file, "trusted_ca_file": self.admins.file}
-        self.config = ServerConfig(
-            data_dir=str(folder / "data"),
-            listen_client_urls=(f"https://{self.client}",),
-            listen_peer_urls=(f"https://{self.peer}",),
-            listen_service_urls=(f"https://{self.service}",),
-            service_trusted_ca_file=str(self.callers.file),
-            **{f"{side}{name}": str(file) for name, file in own.items() for side in ("", "peer_")},
-        )
-
-    def tls(self, name):
-        authority = self.admins if name == "root" else self.callers
-        return authority.client(name, ca_file=self.admins.file).for_client()
-
-    @asynccontextmanager
-    async def channel(self, address, name):
-        channel = Channel(address, ChannelOptions(tls=self.tls(name)))
-        try:
-            yield channel
-        finally:
-            await channel.close()
-
-    async def call(self, address, name, path=ADD, metadata=()):
-        """Returns the caller and the cents in the response, or the name of the status."""
-        async with self.channel(address, name) as channel:
-            try:
-                response = await channel.unary(path, b"\x08\x01", metadata=metadata, timeout_s=TIMEOUT_S)
-            except RpcError as error:
-                return error.code.name
-        return Entry.FromString(response).note, Entry.FromString(response).cents
 
 
 @pytest.fixture
