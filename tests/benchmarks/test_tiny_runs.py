@@ -14,7 +14,12 @@ from tests.manual import ROOT
 
 pytestmark = [pytest.mark.skipif(sys.platform != "linux", reason="needs Linux"), pytest.mark.timeout(600)]
 
-INSTALLED = {"etcd": etcd_path(), "h2load": which("h2load"), "pysyncobj": find_spec("pysyncobj")}
+INSTALLED = {
+    "etcd": etcd_path(),
+    "h2load": which("h2load"),
+    "redis": which("redis-server"),
+    "pysyncobj": find_spec("pysyncobj"),
+}
 
 
 @pytest.mark.parametrize("name", TINY_RUNS)
