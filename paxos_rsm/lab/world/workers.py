@@ -40,7 +40,7 @@ FATE_WEIGHTS = {
 
 
 class SimulatedWorkers:
-    """The ``Workers`` of one task at one member. Its attempts die with that member's process.
+    """The ``TaskWorkers`` of one task at one member. Its attempts die with that member's process.
 
     :param calls_methods: whether an attempt that returns calls the task's method, at its end. Otherwise it succeeds
         without scheduling anything.

@@ -17,7 +17,7 @@ from typing import Any
 from paxos_rsm.machines.base import CLOCK, RAISED_IN, OneShot, Timeout
 from paxos_rsm.servicer.machine.scheduling import repetitions
 from paxos_rsm.servicer.machine.scheduling.queues import COMMANDS, QueuedCall
-from paxos_rsm.servicer.machine.scheduling.schedule import Schedule, code_of_step
+from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule, code_of_step
 from paxos_rsm.servicer.machine.sources import StepInputs
 from paxos_rsm.servicer.machine.step_failure import StepFailed
 from paxos_rsm.servicer.machine.steps import Steps
@@ -40,7 +40,7 @@ Failures = dict[QueuedCall, Exception]
 class DueCommands:
     """Decides which steps the timeouts of a frame cause. It keeps nothing between two frames."""
 
-    def __init__(self, schedule: Schedule, steps: Steps) -> None:
+    def __init__(self, schedule: CallSchedule, steps: Steps) -> None:
         self._schedule = schedule
         self._steps = steps
 
@@ -125,7 +125,7 @@ class DueCommands:
 # ---- the steps -----------------------------------------------------------------------------------------------
 
 
-def _run_call(machine: Any, inputs: StepInputs, schedule: Schedule, call: QueuedCall) -> bool:
+def _run_call(machine: Any, inputs: StepInputs, schedule: CallSchedule, call: QueuedCall) -> bool:
     """Returns False if an earlier call has cancelled or moved this one."""
     queues = schedule.queues(machine)
     if not queues.has(call):
@@ -145,7 +145,9 @@ def _run_call(machine: Any, inputs: StepInputs, schedule: Schedule, call: Queued
     return True
 
 
-def _retry_later(machine: Any, inputs: StepInputs, schedule: Schedule, call: QueuedCall, error: str) -> None:
+def _retry_later(
+    machine: Any, inputs: StepInputs, schedule: CallSchedule, call: QueuedCall, error: str
+) -> None:
     """Rounds the time up to a multiple of the delay, so that many failing calls stay in the same batches."""
     time_ms, _, _ = inputs
     queues = schedule.queues(machine)
@@ -158,7 +160,7 @@ def _retry_later(machine: Any, inputs: StepInputs, schedule: Schedule, call: Que
     queues.insert(call.method, call.key, entry)
 
 
-def _retry_failed_now(machine: Any, inputs: StepInputs, schedule: Schedule) -> None:
+def _retry_failed_now(machine: Any, inputs: StepInputs, schedule: CallSchedule) -> None:
     """Makes the calls that have raised due, because new code may have fixed them."""
     time_ms, _, _ = inputs
     queues = schedule.queues(machine)

@@ -12,14 +12,14 @@ from zlib import crc32
 from paxos_rsm.machines.base import OneShot, Timeout
 from paxos_rsm.servicer.machine.scheduling.decorators import NEVER_MS, ScheduledMethod
 from paxos_rsm.servicer.machine.scheduling.queues import CallEntry
-from paxos_rsm.servicer.machine.scheduling.schedule import Schedule
+from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule
 from paxos_rsm.servicer.machine.sources import StepInputs
 
 REPEATED = None
 """The key of such a call. No other call can have it."""
 
 
-def outdated_methods(service: Any, schedule: Schedule) -> list[ScheduledMethod[Any]]:
+def outdated_methods(service: Any, schedule: CallSchedule) -> list[ScheduledMethod[Any]]:
     """Returns the methods that lack their next call, or have one that was made for another ``every``."""
     calls = schedule.queues(service).calls
     outdated = []
@@ -31,7 +31,7 @@ def outdated_methods(service: Any, schedule: Schedule) -> list[ScheduledMethod[A
     return outdated
 
 
-def plan_repetitions(service: Any, inputs: StepInputs, schedule: Schedule) -> None:
+def plan_repetitions(service: Any, inputs: StepInputs, schedule: CallSchedule) -> None:
     """A step that replaces the calls of the outdated methods."""
     time_ms, _, _ = inputs
     queues = schedule.queues(service)
@@ -51,7 +51,7 @@ def _next_call(method: ScheduledMethod[Any], time_ms: int) -> CallEntry:
 # ---- cron expressions ----------------------------------------------------------------------------------------
 
 
-def cron_timers(service: Any, schedule: Schedule) -> list[OneShot]:
+def cron_timers(service: Any, schedule: CallSchedule) -> list[OneShot]:
     timers = []
     for method, since_ms in _waiting_for_time(service, schedule):
         if method.cron is not None:
@@ -60,7 +60,9 @@ def cron_timers(service: Any, schedule: Schedule) -> list[OneShot]:
     return timers
 
 
-def logged_cron_times(service: Any, schedule: Schedule, timeouts: Sequence[Timeout]) -> list[tuple[str, int]]:
+def logged_cron_times(
+    service: Any, schedule: CallSchedule, timeouts: Sequence[Timeout]
+) -> list[tuple[str, int]]:
     """Returns the name of each waiting method whose time is among the timeouts, with that time."""
     times = []
     for method, since_ms in _waiting_for_time(service, schedule):
@@ -71,14 +73,14 @@ def logged_cron_times(service: Any, schedule: Schedule, timeouts: Sequence[Timeo
     return times
 
 
-def set_cron_time(service: Any, inputs: StepInputs, schedule: Schedule, name: str, due_ms: int) -> None:
+def set_cron_time(service: Any, inputs: StepInputs, schedule: CallSchedule, name: str, due_ms: int) -> None:
     """A step."""
     queues = schedule.queues(service)
     queues.remove(name, REPEATED)
     queues.insert(name, REPEATED, {"due_ms": due_ms, "args": {}, "every": schedule.methods[name].every})
 
 
-def _waiting_for_time(service: Any, schedule: Schedule) -> Iterator[tuple[ScheduledMethod[Any], int]]:
+def _waiting_for_time(service: Any, schedule: CallSchedule) -> Iterator[tuple[ScheduledMethod[Any], int]]:
     calls = schedule.queues(service).calls
     for name, method in schedule.commands.items():
         entry = calls[name].get(REPEATED)

@@ -31,7 +31,7 @@ _PLAIN_VALUES = _PLAIN_KEYS | {bool, float}
 """The usual classes whose values a restart preserves, and that nothing can change."""
 
 
-class Schedule:
+class CallSchedule:
     """The CallScheduler of a machine that has methods with ``@scheduled`` or ``@task``.
 
     It does not run steps, so the undo log can keep it as an argument without a reference cycle.
