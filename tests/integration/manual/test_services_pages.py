@@ -1,5 +1,6 @@
 """Types the guides on services in their order, in one folder, and checks that the result is examples/bank."""
 
+import json
 import re
 import signal
 from contextlib import closing
@@ -19,7 +20,19 @@ from tests.support.protos import generate
 pytestmark = pytest.mark.manual
 
 TIMES = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms")
-EXAMPLE_FILES = "bank.proto", "bank.py", "test_bank.py"
+EXAMPLE_FILES = "bank.proto", "bank.py", "provider.py", "test_bank.py"
+UPLOADS = """\
+import grpc
+import bank_pb2 as pb
+from bank_pb2_grpc import BankStub
+
+for member in "127.0.0.1:2379", "127.0.0.1:2381":
+    bank = BankStub(grpc.insecure_channel(member))
+    deposits = iter([pb.DepositRequest(name="ann", cents=1)] * 1200)
+    bank.DepositAll(deposits, metadata=[("idempotency-key", "payroll")], wait_for_ready=True)
+print(bank.GetAccount(pb.GetAccountRequest(name="ann")).cents)  # 1200
+"""
+"""The second upload is a retry."""
 
 
 class BankReader(Reader):
@@ -39,6 +52,8 @@ class BankReader(Reader):
                 self.console(step.text)
             elif step.language == "sh":
                 self.enter(step.text)
+            elif step.text.startswith("$ "):
+                self.check_shortened(step.text)
             elif step.language == "text":
                 self.wait_for_terminal(step.text)
             else:
@@ -62,6 +77,13 @@ class BankReader(Reader):
                 self.start_member(self.here(line))
             else:
                 self.shell(line)
+
+    def check_shortened(self, block):
+        """Types a command whose output the page shortens with dots."""
+        line, shown = block.removeprefix("$ ").split("\n", 1)
+        pattern = ".*".join(re.escape(part.strip()) for part in shown.split("..."))
+        printed = self.type(line)
+        assert re.search(pattern, printed), printed
 
     def wait_for_terminal(self, text):
         def is_shown():
@@ -177,6 +199,33 @@ def follow_change(reader):
     )
 
 
+def follow_background_work(reader):
+    """docs/services/background-work.md"""
+
+    def state():
+        return json.loads(reader.type("paxos-rsm state 2>/dev/null"))["state"]
+
+    reader.follow("background-work", end="Two seconds later")
+    eventually(lambda: "eve" in state()["accounts"], "gift")
+    reader.follow("background-work", "Two seconds later", "The call stays pending")
+    eventually(lambda: "ConnectionError" in str(state()["send"]), "failed attempt")
+    reader.follow("background-work", "The call stays pending")
+    eventually(lambda: not state().keys() & {"send", "move"}, "end of all calls")
+    assert "warning" not in reader.cluster_output.read_text()
+
+
+def follow_streams(reader):
+    """docs/services/streams.md. It then tries on three members what the page shows with the tester."""
+    reader.follow("streams")
+    reader.start_cluster("paxos-rsm cluster --machine bank:Bank --fresh")
+    _, followed = reader.start("paxos-rsm call Bank Statement name=ann follow=true --caller ann")
+    reader.python(UPLOADS)
+    eventually(lambda: followed.read_text().count("number") == 1200, "whole statement")
+    assert "unimplemented" in reader.type(reader.here("curl --json {} 127.0.0.1:2379/bank.Bank/BookAll"))
+    reader.stop_cluster()
+    reader.type("pytest -q test_faults.py -k random")
+
+
 @pytest.mark.timeout(1200)
 def test_from_an_empty_folder_to_the_example(tmp_path):
     with PortHolder() as holder, closing(BankReader(tmp_path, holder.take_row(6)[0])) as reader:
@@ -186,6 +235,8 @@ def test_from_an_empty_folder_to_the_example(tmp_path):
         follow_call(reader)
         follow_secure(reader)
         follow_change(reader)
+        follow_background_work(reader)
+        follow_streams(reader)
     for name in EXAMPLE_FILES:
         assert (tmp_path / name).read_text() == (ROOT / "examples/bank" / name).read_text("utf-8"), name
 
