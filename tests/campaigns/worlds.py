@@ -27,6 +27,7 @@ from tests.campaigns.programs import examples
 from tests.campaigns.programs.cancellations import cancellations
 from tests.campaigns.programs.disasters import disasters
 from tests.campaigns.programs.edits import edits
+from tests.campaigns.programs.errands import errands
 from tests.campaigns.programs.gateway import gateway
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
@@ -62,7 +63,7 @@ PROGRAMS = {
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
         *(journal, declared_journal, rollout, edits),
-        *(barriers, groups, updates, views, repairs, undos, disasters),
+        *(barriers, groups, updates, views, repairs, undos, errands, disasters),
         *(
             examples.cashier,
             examples.worker,

@@ -57,6 +57,7 @@ from tests.campaigns.mutants.catalogue.shared_state import SHARED_STATE
 from tests.campaigns.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.campaigns.mutants.catalogue.states import STATES
 from tests.campaigns.mutants.catalogue.store import STORE
+from tests.campaigns.mutants.catalogue.tasks import TASKS
 from tests.campaigns.mutants.catalogue.undos import UNDOS
 from tests.campaigns.mutants.catalogue.upgrades import UPGRADES
 from tests.campaigns.mutants.catalogue.values import VALUES
@@ -79,6 +80,7 @@ MUTANTS = (
     *STATES,
     *DIFFERENCES,
     *UNDOS,
+    *TASKS,
     *JUMPS,
     *MEMBERS,
     *BAD_MEMBERS,

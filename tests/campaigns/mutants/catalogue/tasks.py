@@ -1,0 +1,127 @@
+"""Bugs in the scheduled commands and tasks of a service."""
+
+from tests.campaigns.mutants.mutant import Mutant
+
+ONCE = "each scheduled call and each result of a task takes effect once"
+CANCEL = "cancel tells whether it has prevented the call"
+SCHEDULING = "servicer.machine.scheduling"
+RUNNER = "servicer.tasks.runner:TaskRunner"
+
+TASKS = (
+    Mutant(
+        name="finish-counts-without-a-pending-call",
+        at=f"{SCHEDULING}.task_commands:finish_attempt",
+        old="return IGNORED",
+        new="""
+            if outcome.error:
+                return IGNORED
+            key = call_id
+        """,
+        rule=ONCE,
+        why="the results of a late attempt and of its retry both count",
+        program="errands",
+    ),
+    Mutant(
+        name="index-of-calls-survives-an-undo",
+        at=f"{SCHEDULING}.schedule:Schedule.queues",
+        old="if queues is None or queues.calls[name] is not attributes[name]:",
+        new="""
+            if queues is not None:
+                queues.calls = {each: attributes[each] for each in self.methods}
+            if queues is None:
+        """,
+        rule=ONCE,
+        why="after an undo or a load, the order of the pending calls is that of another state",
+        program="errands",
+    ),
+    Mutant(
+        name="failed-batch-is-not-undone",
+        at=f"{SCHEDULING}.due_commands:DueCommands._undo_and_move",
+        old="self._steps.undo(machine, BATCH, slot, REMEDY)",
+        new="pass",
+        rule=ONCE,
+        why="a scheduled command that raises keeps its changes, and runs again",
+        program="errands",
+    ),
+    Mutant(
+        name="scheduled-commands-run-early",
+        at=f"{SCHEDULING}.due_commands:DueCommands.time_out",
+        old="due(COMMANDS, machine.time_ms)",
+        new="due(COMMANDS, machine.time_ms + 10)",
+        rule="no scheduled call is early",
+        why="a batch takes calls that are almost due",
+        program="errands",
+    ),
+    Mutant(
+        name="new-code-retries-no-failed-call",
+        at=f"{SCHEDULING}.due_commands:DueCommands.time_out",
+        old="if has_new_terms and",
+        new="if False and",
+        rule="new code retries the scheduled commands that have raised",
+        why="a fixed command waits out its delay",
+        program="errands",
+    ),
+    Mutant(
+        name="cancel-claims-a-begun-task",
+        at=f"{SCHEDULING}.schedule:Schedule.cancel",
+        old="if has_begun(entry):",
+        new="if entry.get('running'):",
+        rule=CANCEL,
+        why="between two attempts, cancel returns True although the other system may have done the work",
+        program="errands",
+    ),
+    Mutant(
+        name="cancelled-task-is-retried",
+        at=f"{SCHEDULING}.task_commands:start_attempts",
+        old='if entry.get("cancelled"):',
+        new="if False:",
+        rule=CANCEL,
+        why="a cancelled task gets further attempts",
+        program="errands",
+    ),
+    Mutant(
+        name="begun-task-moves",
+        at=f"{SCHEDULING}.schedule:Schedule.add",
+        old='if has_begun(earlier) and entry["due_ms"] <= now_ms:',
+        new="if False:",
+        rule="the ID of a task's call never changes",
+        why="scheduling a begun task again repeats its work under another ID",
+        program="errands",
+    ),
+    Mutant(
+        name="pause-does-not-wait-for-tasks",
+        at="core.replica.kinds.service_policy:ServicePolicy._lead",
+        old="and self._has_running_tasks():",
+        new="and False:",
+        rule="a rollout repeats no attempt",
+        why="the pause keeps an outcome out of the log until its member is restarted",
+        program="errands",
+    ),
+    Mutant(
+        name="stop-does-not-wait-for-tasks",
+        at=f"{RUNNER}.drain",
+        old="await self._drained.wait()",
+        new="pass",
+        rule="a rollout repeats no attempt",
+        why="a clean stop loses the outcomes of running attempts",
+        program="errands",
+    ),
+    Mutant(
+        name="running-attempts-take-no-place",
+        at=f"{RUNNER}._check",
+        old="concurrency - len(self._running)",
+        new="concurrency",
+        rule="concurrency bounds the attempts of a member",
+        why="each Start asks for all places",
+        program="errands",
+    ),
+    Mutant(
+        name="hold-does-not-stop-tasks",
+        at=f"{RUNNER}._first_due_ms",
+        old="if parts_of(self._machine).snapshots.holds_tasks:",
+        new="if False:",
+        rule="no attempt begins under a hold",
+        why="the rehearsal of a restore reaches real customers",
+        program="errands",
+    ),
+)
