@@ -171,7 +171,6 @@ class ErrandsOperator:
     async def heal(self):
         self.has_faults = False
         await self.world.heal()
-        await self.until(self.are_ready, "the members are ready")
 
     async def calm_down(self):
         """Sets the clocks right, because a jump of the time ends the hold of a running attempt."""
@@ -212,12 +211,15 @@ class ErrandsOperator:
         draw, release = self.world.random, self.newest_release + 1
         for member in draw.sample(self.members, len(self.members)):
             if member.release != release:
-                await member.stop()
-                member.start(release)
-                await self.until(self.are_ready, f"{member.name} returns")
+                await self._restart(member, release)
                 await self.world.sleep(draw.choice([0, 0.3, 1]))
         self.newest_release = release
         await self._await_version()
+
+    async def _restart(self, member, release):
+        await member.stop()
+        member.start(release)
+        await self.until(lambda: is_ready(member), f"{member.name} returns")
 
     async def _await_version(self):
         await self.until(
@@ -230,9 +232,10 @@ class ErrandsOperator:
 
     # ---- backups -------------------------------------------------------------------------------------------
 
-    def back_up(self):
+    async def back_up(self):
         """Returns the files with a backup of any member, and the history in it."""
         member, files = self.world.random.choice(self.members), MemoryFiles()
+        await self.until(lambda: is_ready(member), f"{member.name} is ready")
         identity = read_identity(member.supervised.machine.disk.files, DATA_DIRECTORY)
         head = BackupHead(0, identity.cluster_id, identity.member_id, 1, 0, hosting_of(member.service).name)
         with closing(files.create("/backup", 0)) as file:
@@ -275,12 +278,9 @@ class ErrandsOperator:
     async def rehearse(self, backup):
         """Restores a backup under a hold, which must outlast a restart. Returns a backup of that cluster."""
         await self.restore(backup, "hold")
-        member = self.world.random.choice(self.members)
-        await member.stop()
-        member.start(self.newest_release)
-        await self.until(self.are_ready, f"{member.name} returns")
+        await self._restart(self.world.random.choice(self.members), self.newest_release)
         await self.world.sleep(HOLD_S)
-        return self.back_up()
+        return await self.back_up()
 
 
 def draw_from(weights, draw):
@@ -321,13 +321,13 @@ async def errands(world, work_s):
     await world.sleep(work_s * 0.75)
     rolling = asyncio.create_task(operator.begin_rollout()) if draw.random() < 0.4 else None
     await world.sleep(work_s * 0.25)
-    await world.heal()
+    await operator.heal()
     if rolling:
         await rolling
-    await operator.heal()
-    backup = operator.back_up()
+    backup = await operator.back_up()
     if rolling:
         await operator.roll_out()
+    await operator.until(operator.are_ready, "the members are ready")
     await operator.await_open_calls()
 
     # 2. A repair, and a rollout that may repeat nothing.

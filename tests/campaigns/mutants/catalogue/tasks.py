@@ -23,7 +23,7 @@ TASKS = (
     ),
     Mutant(
         name="index-of-calls-survives-an-undo",
-        at=f"{SCHEDULING}.schedule:Schedule.queues",
+        at=f"{SCHEDULING}.schedule:CallSchedule.queues",
         old="if queues is None or queues.calls[name] is not attributes[name]:",
         new="""
             if queues is not None:
@@ -63,7 +63,7 @@ TASKS = (
     ),
     Mutant(
         name="cancel-claims-a-begun-task",
-        at=f"{SCHEDULING}.schedule:Schedule.cancel",
+        at=f"{SCHEDULING}.schedule:CallSchedule.cancel",
         old="if has_begun(entry):",
         new="if entry.get('running'):",
         rule=CANCEL,
@@ -81,7 +81,7 @@ TASKS = (
     ),
     Mutant(
         name="begun-task-moves",
-        at=f"{SCHEDULING}.schedule:Schedule.add",
+        at=f"{SCHEDULING}.schedule:CallSchedule.add",
         old='if has_begun(earlier) and entry["due_ms"] <= now_ms:',
         new="if False:",
         rule="the ID of a task's call never changes",
