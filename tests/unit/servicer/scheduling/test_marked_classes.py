@@ -2,6 +2,7 @@
 
 import json
 from datetime import timedelta  # noqa: F401 (the classes below name it)
+from functools import wraps
 
 import pytest
 
@@ -21,6 +22,14 @@ def service(body, *bases):
     return names["Changed"]
 
 
+def traced(function):
+    @wraps(function)
+    def wrapper(*args, **named):
+        return function(*args, **named)
+
+    return wrapper
+
+
 @pytest.mark.parametrize(
     ("body", "word"),
     [
@@ -28,6 +37,8 @@ def service(body, *bases):
         ("@scheduled; def work(self): yield", "yield"),
         ("@scheduled; def work(self, text): ...", "annotation"),
         ("@scheduled; def work(self, *texts: str): ...", "ordinary"),
+        ("@scheduled; def work(self, tags: list[str] = []): ...", "immutable"),
+        ("@traced; @traced; @scheduled(every=5); def work(self): ...", "above"),
         ("@scheduled; def work(self) -> int: ...", "result"),
         ("@scheduled; def work(self, lock: type(__import__('threading').Lock())): ...", "saved"),
         ("@scheduled(every=5); def work(self, text: str): ...", "default"),
@@ -50,6 +61,13 @@ def service(body, *bases):
 def test_a_class_that_cannot_work_is_refused(body, word):
     with pytest.raises((TypeError, ValueError), match=word):
         service(body)()
+
+
+def test_a_decorator_below_the_mark_works():
+    log = PlannerLog(service("@scheduled; @traced; def work(self, text: str): self.seen.append(text)"))
+    log.do("self.work.schedule('a')")
+    log.advance(0)
+    assert log.seen == ["a"]
 
 
 def test_pending_calls_alone_are_a_state():
@@ -101,6 +119,10 @@ def deployed(body, *, is_pending):
     log = PlannerLog(service(FIRST))
     if is_pending:
         log.do("self.remind.schedule(7, after=1, key='k')")
+    return deploy(log, body)
+
+
+def deploy(log, body):
     terms = log.machine._rsm_logged_terms
     log.time_out([terms.pausing_timeout()])
     cls = service(body)
@@ -185,3 +207,31 @@ def test_a_migration_can_make_the_calls_of_a_task():
     for each in attempts:
         log.finish(each.run())
     assert (log.seen, len({each.id for each in attempts})) == (["a", "b"], 2)
+
+
+def with_copied_calls(state):
+    state["nudge"] = state["remind"]
+    return state
+
+
+def test_calls_that_a_migration_has_copied_are_independent():
+    nudge = f"@scheduled; def nudge(self, order: int): {SHOWS}"
+    remind = "@scheduled; def remind(self, order: int): raise KeyError"
+    body = f"code_version = 2; migrations = {{2: with_copied_calls}}; {remind}; {nudge}"
+    log = deployed(body, is_pending=True)
+    assert (log.seen, list(log.pending("remind"))) == (["7"], ["k"])
+
+
+def test_a_cancelled_task_does_not_become_a_scheduled_command():
+    log = PlannerLog()
+    log.do("self.send.schedule('a', key='k')")
+    log.start()
+    log.do("self.send.cancel('k')")
+    with pytest.raises(MachineFailed, match="send"):
+        deploy(log, "code_version = 2; @scheduled; def send(self, text: str): ...")
+
+
+def test_a_repetition_does_not_become_the_call_of_a_task():
+    log = PlannerLog(service("@scheduled(every=60); def report(self): ..."))
+    with pytest.raises(MachineFailed, match="report"):
+        deploy(log, "code_version = 2; @task(timeout=1); def report(self, call): ...")
