@@ -125,6 +125,20 @@ async def test_the_successor_of_a_cancelled_call_waits_for_its_attempt():
         await see(members, "old", "new")
 
 
+async def test_a_cancelled_attempt_that_outlasts_its_hold_delivers_its_result(monkeypatch):
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a', key='k')")
+        await workers.reach(1)
+        await do(members[0], "self.send.cancel('k')")
+        wall = members[0].host.wall
+        monkeypatch.setattr(members[0].host, "wall", lambda now: wall(now) + 2 * TIMEOUT_S)
+        await asyncio.sleep(TIMEOUT_S / 2)
+        workers.end(0)
+        await do(members[0], "self.note.schedule('end', after=1)")
+        await until(lambda: "end" in machine_of(members[0]).seen)
+        assert machine_of(members[0]).seen == ["a", "end"]
+
+
 async def test_a_former_leader_reports_its_outcome():
     async with cluster() as (members, workers):
         await do(members[0], "self.send.schedule('a')")
