@@ -7,6 +7,7 @@ from paxos_rsm.servicer.machine import dispatch, query_check, steps, undo
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.servicer.messages.calls import NO_STREAMS
 from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.servicer.tasks import attempt
 from paxos_rsm.util.determinism import warn
 
 
@@ -21,7 +22,8 @@ def warn_of_unserved(machine: ServiceMachine) -> None:
 @contextmanager
 def without_tracebacks() -> Iterator[None]:
     """Keeps services from logging the exceptions of their methods, and their undos."""
-    loggers = [each for each in (dispatch.log, query_check.log, steps.log, undo.log) if not each.disabled]
+    modules = attempt, dispatch, query_check, steps, undo
+    loggers = [each.log for each in modules if not each.log.disabled]
     for logger in loggers:
         logger.disabled = True
     try:

@@ -37,6 +37,7 @@ class Workload(Protocol):
     """A state machine with the commands and queries of its clients.
 
     The optional method ``timed_out(timeouts)`` is called once for every frame of timeouts, in the order of the log.
+    The optional method ``started(replica)`` is called in the process of each server that has started.
     """
 
     def machine(self) -> StateMachine:

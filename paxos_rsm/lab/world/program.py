@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from math import inf
 from random import Random
 from typing import Any
@@ -36,6 +37,7 @@ from paxos_rsm.lab.world.servers import SimulatedCluster
 from paxos_rsm.lab.world.sockets import WorldLoop
 from paxos_rsm.lab.world.supervised import Main, Supervised
 from paxos_rsm.lab.world.surroundings import PatchSites, find_patch_sites, patch_surroundings
+from paxos_rsm.servicer import is_service
 
 MINIMIZE_S = 20.0
 """Maximum seconds of real time to look for a smaller failure, about as long as some seeds take."""
@@ -62,6 +64,7 @@ class World(WorldBase):
     def __init__(self, loop: WorldLoop, drawn: Random, run: ProgramRun) -> None:
         super().__init__(loop, drawn, run.seed)
         self.processes: list[Supervised] = []
+        self._attempts_random = rng_for(run.seed, "attempts")
         self._faults = Faults(self, self.processes, run.faults, run.faults_end_s)
         self._faults.start()
 
@@ -78,7 +81,8 @@ class World(WorldBase):
 
         :param size: number of servers.
         :param machine: a class or function that creates a state machine, or its name as ``module:Class``. The default
-            is the key-value store.
+            is the key-value store. The code of a service's tasks never runs: their attempts succeed without
+            scheduling anything, and during faults they also fail or time out.
         :param tuning: the timeouts and limits of all servers.
         :param objects: the classes of replicated objects that run alongside the store, by name.
         :param tls: require certificates from servers and clients. ``cluster.endpoints`` and ``cluster.client()`` use a
@@ -86,9 +90,24 @@ class World(WorldBase):
         :raises ConfigError: both ``machine`` and ``objects`` are given, or one of them is invalid.
         """
         tuning = tuning or Tuning(log_segment_bytes=SEGMENT_BYTES)
-        cluster = SimulatedCluster(self, self.supervise, size, maker(machine, objects or {}), tuning, tls=tls)
+        make = partial(self._without_threads, maker(machine, objects or {}))
+        cluster = SimulatedCluster(self, self.supervise, size, make, tuning, tls=tls)
         await cluster.wait_for_leader()
         return cluster
+
+    def _without_threads(self, make: Maker) -> Any:
+        """Returns a new machine. The tasks of a service get simulated attempts, unless it brings its own workers."""
+        machine: Any = make()
+        if is_service(type(machine)):
+            from paxos_rsm.lab.world.workers import SimulatedWorkers  # the store does not load these
+            from paxos_rsm.servicer.machine.service_machine import local_state_of
+
+            local = local_state_of(machine)
+            if local.new_workers is None:
+                local.new_workers = lambda: SimulatedWorkers(
+                    self._attempts_random, calls_methods=False, has_faults=lambda: not self._faults.have_ended
+                )
+        return machine
 
     def process(self, main: Main | str, *arguments: Any, name: str | None = None) -> Supervised:
         """Runs ``await main(*arguments)`` as a process on its own machine. Await the returned object for the result.

@@ -95,6 +95,11 @@ class Faults:
             supervised.start()
 
     @property
+    def have_ended(self) -> bool:
+        """Whether no further fault begins."""
+        return self._is_over or self._world.now > self._end_s
+
+    @property
     def have_missed(self) -> bool:
         """Whether faults are on, but none has hit a user's process. If none could, a fault of a server counts."""
         if ON_CLOCKS.issuperset(self._names) or not self._end_s:
@@ -127,7 +132,7 @@ class Faults:
 
     def _inject_next(self) -> None:
         """Injects one random fault into a random process, and schedules the next one."""
-        if self._is_over or self._world.now > self._end_s:
+        if self.have_ended:
             return
         # Drawn from all kinds, so that removing some of them does not change when the others happen.
         drawn = self._schedule.sample(PROGRAM_FAULTS, len(PROGRAM_FAULTS))
@@ -145,7 +150,7 @@ class Faults:
 
     def _freeze_lease_holder(self) -> None:
         """Freezes a process for longer than its lease, so that it may go on with a lost lock. Reschedules itself."""
-        if self._is_over or self._world.now > self._end_s:
+        if self.have_ended:
             return
         leases = self._leases()
         holders = [each for each in self._processes if each.is_running and each.process in leases]

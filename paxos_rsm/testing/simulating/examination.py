@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from paxos_rsm.servicer import is_service
 from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.testing.simulating.contract.pending_calls import SCHEDULED_ADVICE
 from paxos_rsm.testing.simulating.failure_report import join_paragraphs, report_failure
 from paxos_rsm.testing.simulating.finding import Finding, PassStatistics
 from paxos_rsm.testing.simulating.hash_seeds.job import ExecutedCommands
@@ -18,6 +19,9 @@ SECOND_PASS_SEEDS = 3
 """Number of seeds that are checked again with exceptions allowed."""
 ONLY_EXCEPTIONS = (
     "In a server, an ordinary exception fails only its call. To accept that, pass allow_exceptions=True."
+)
+ONLY_RETRIES = (
+    "In a server, the call is undone and stays pending. To accept that, pass allow_exceptions=True."
 )
 
 
@@ -72,4 +76,6 @@ def _check_with_exceptions_allowed(plan: SimulationPlan, first: Finding) -> tupl
         return f"with allow_exceptions=True, {report_failure(lenient, second).summary()}", second
     except Exception as error:  # it must not hide the first finding
         return f"with allow_exceptions=True, simulate raises {error!r}", first
+    if first.breach.advice == SCHEDULED_ADVICE:
+        return ONLY_RETRIES, first
     return ONLY_EXCEPTIONS, first

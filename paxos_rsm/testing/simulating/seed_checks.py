@@ -2,6 +2,7 @@
 
 from paxos_rsm.lab.engine.failure import SimFailure
 from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
+from paxos_rsm.lab.world.workers import AttemptFate
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import check_machine
 from paxos_rsm.testing.breach import Breach
@@ -88,6 +89,11 @@ class SeedChecks:
         statistics.events += run.result.events
         statistics.trace_hashes[seed] = run.result.trace_hash
         statistics.counts["commands"] += len(run.subject.commands)
+        if run.subject.tasks is not None:
+            for fate, count in run.subject.tasks.fates.items():
+                statistics.counts["attempts of tasks"] += count
+                if fate is not AttemptFate.RETURNS:
+                    statistics.faults[f"attempt {fate.value}"] += count
         for fault, count in run.result.fired.items():
             if fault in MEMBER_FAULTS:
                 statistics.faults[fault] += count

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Literal, TypeVar
 
+from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.engine.faults import rng_for
@@ -15,6 +16,8 @@ from paxos_rsm.machines.interfaces import MachineWrapper
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.guarded import Guarded, describe_raise, with_notice
+from paxos_rsm.testing.simulating.contract.pending_calls import is_task_command, scheduled_breach
+from paxos_rsm.testing.simulating.simulated_tasks import SimulatedTasks
 from paxos_rsm.testing.value_text import short
 
 QUERIES_KEPT = 32
@@ -41,7 +44,8 @@ class Subject:
     """The user's machine and workload in one run of one seed. To the simulator, it is the workload.
 
     Every server applies each command, and applies it again after a restart. The subject records it only the first time.
-    So ``commands`` is in the order of the log, and the user's workload sees each result exactly once.
+    So ``commands`` is in the order of the log, and the user's workload sees each result exactly once. The commands
+    by which members start and end tasks are left out, because their IDs fit no other machine.
     """
 
     def __init__(self, make: Callable[[], StateMachine], workload: Any) -> None:
@@ -54,6 +58,8 @@ class Subject:
         """The first different queries. A dict keeps their order, which a set would not."""
         self.server_names: dict[int, str] = {}
         """The name of each server by its node ID, for messages."""
+        self.tasks: SimulatedTasks | None = None
+        """None without a cluster."""
         self._simulation: Simulation | None = None
         self._latest_boots: dict[int, tuple[int, int]] = {}
         """The node ID and the boot count with which each server has last created a machine."""
@@ -84,6 +90,7 @@ class Subject:
         history: bool = False,
     ) -> Simulation:
         """Returns a simulated cluster for this subject, which the caller runs."""
+        self.tasks = SimulatedTasks(rng_for(seed, "tasks"))
         self._simulation = Simulation(
             seed, events=events, changes=changes, workload=self, traced=traced, history=history
         )
@@ -113,6 +120,10 @@ class Subject:
     def machine(self) -> StateMachine:
         machine = self._make()
         return _ReportingMachine(self, self._name_booting_server(), machine)
+
+    def started(self, replica: ReplicaHandle) -> None:
+        if self.tasks is not None:
+            self.tasks.start_runners(replica)
 
     def command(self, rnd: Random, client: int, number: int) -> bytes:
         request = self._call_workload("command", rnd, client, number)
@@ -224,9 +235,17 @@ class _ReportingMachine(MachineWrapper):
 
     def apply(self, command: bytes, at: Position) -> bytes:
         logged = LoggedCommand(at, command)
+        if is_task_command(self.machine, command):
+            return self._apply_for_task(logged)
         is_new = self._subject.record_if_new(logged)
         result = self._call_guarded(self._guarded.apply, logged)
         self._report(logged, result, is_new)
+        return result
+
+    def _apply_for_task(self, command: LoggedCommand) -> bytes:
+        result = self._call_guarded(self._guarded.apply, command)
+        if self._subject.is_traced:
+            self._trace_applied(command.at, short(command.data))
         return result
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
@@ -268,9 +287,12 @@ class _ReportingMachine(MachineWrapper):
         try:
             self.machine.time_out(timeouts, at)
         except Exception as error:
-            method = users_method(self.machine, "time_out", error)
-            detail = f"{method} raised {type(error).__name__}: {error} on {short(list(timeouts))}"
-            raise self._subject.record_breach(Breach("apply raised", detail, at)) from error
+            breach = scheduled_breach(self.machine, error, at)
+            if breach is None:
+                method = users_method(self.machine, "time_out", error)
+                detail = f"{method} raised {type(error).__name__}: {error} on {short(list(timeouts))}"
+                breach = Breach("apply raised", detail, at)
+            raise self._subject.record_breach(breach) from error
         if self._subject.is_traced:
             timers = ", ".join(str(each.timer) for each in timeouts)
             self._trace_applied(at, f"timers expire: {timers}")

@@ -15,6 +15,7 @@ from paxos_rsm.servicer.state.declared.writer import StateWriter
 from paxos_rsm.testing import DeterminismWarning, ServiceTester
 from paxos_rsm.testing.tester import advance
 from tests.support.declared_states import Label, stubs
+from tests.support.shelves import write_backup_of
 
 ATTEMPTS = []
 COUNTER = itertools.count()
@@ -79,6 +80,10 @@ class Depot(Base):
     @task(timeout=5)
     def reads_state(self, call: TaskCall, number: int):
         self.note.schedule(self.count)
+
+    @task(timeout=5)
+    def forgets_argument(self, call: TaskCall, number: int):
+        self.note.schedule()
 
     @task(timeout=5)
     def returns(self, call: TaskCall, number: int):
@@ -190,7 +195,10 @@ def test_a_task_that_raises_after_scheduling_fails_the_test_and_others_keep_thei
     assert tester.machine.seen == ["1 at 0"]
 
 
-@pytest.mark.parametrize(("method", "words"), [("reads_state", "self.count"), ("returns", "schedule")])
+@pytest.mark.parametrize(
+    ("method", "words"),
+    [("reads_state", "self.count"), ("forgets_argument", "arguments"), ("returns", "schedule")],
+)
 def test_other_mistakes_of_tasks_fail_the_test(method, words):
     with pytest.raises(AssertionError, match=words):
         started(f"{method} 1 0").advance(0)
@@ -227,6 +235,22 @@ def test_a_state_from_elsewhere_runs_tasks_only_on_request():
     tester.upgrade()
     tester.advance(0)
     assert tester.machine.seen == ["0 at 5"]
+
+
+@pytest.mark.parametrize("run_tasks", [False, True])
+def test_the_calls_of_a_backup_outlast_an_upgrade(run_tasks, tmp_path):
+    earlier = started("deliver 1 2")
+    put(earlier, "note 1 1")
+    backup = write_backup_of(earlier.machine, tmp_path / "depot.db")
+    newer = type(
+        "Depot", (Depot,), {"__module__": __name__, "code_version": 2, "oldest_compatible_version": 1}
+    )
+    tester = ServiceTester(newer, backup=backup, run_tasks=run_tasks)
+    tester.advance(1)
+    assert (tester.machine.cluster_version, tester.machine.seen) == (1, ["0 at 1000"])
+    tester.upgrade()
+    tester.advance(1)
+    assert (tester.machine.cluster_version, len(ATTEMPTS)) == (2, int(run_tasks))
 
 
 def test_the_other_system_may_call_back_from_its_own_thread():

@@ -22,6 +22,8 @@ MILLISECOND = timedelta(milliseconds=1)
 NEVER_MS = (datetime.max.replace(tzinfo=UTC) - EPOCH) // MILLISECOND
 """The latest time of a call, which is the end of the year 9999."""
 EVERY = 'write every=60 for seconds, or every="0 3 * * *" with a time zone such as tz="UTC"'
+IS_MISUSE = "_rsm_is_misuse"
+"""An attribute of the TypeError for wrong arguments of ``schedule``. In a task, no further attempt cures that."""
 
 
 @dataclass(frozen=True)
@@ -154,8 +156,14 @@ class BoundScheduled(Generic[*Ts]):
         :raises TypeError: the arguments do not suit the method, or cannot be saved.
         """
         method = self._method
-        at_ms = 0 if at is None else _time_ms(at)
-        order = CallOrder(method.name, key, method.arguments_of(args), at_ms, _duration_ms("after", after))
+        try:
+            at_ms = 0 if at is None else _time_ms(at)
+            order = CallOrder(
+                method.name, key, method.arguments_of(args), at_ms, _duration_ms("after", after)
+            )
+        except TypeError as error:
+            vars(error)[IS_MISUSE] = True
+            raise
         self._scheduler.add(self._service, order)
 
     def cancel(self, key: Hashable) -> bool:

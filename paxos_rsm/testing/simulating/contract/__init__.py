@@ -8,6 +8,7 @@ Several machines get the same commands, and must agree on every result and diges
 3. ``restored_machine``: a machine is repeatedly replaced by one that has restored its snapshot over an older state.
 4. ``bad_input``: two machines get random and damaged bytes, and must not raise.
 5. ``optional_checks``: timers expire and queries wait on two machines, one of which restores snapshots.
+   That also runs the scheduled commands of a service, and the attempts of its tasks (``pending_calls``).
 
 A replicated object need not be deterministic, so two runs of its commands are never compared. After the first phase,
 only ``effect_check`` runs: one machine executes the commands, and another one applies their effects.

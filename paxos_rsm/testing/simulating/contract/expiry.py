@@ -11,8 +11,10 @@ from random import Random
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.simulating.contract.dump_record import dump_to_compare, dumps_remark
 from paxos_rsm.testing.simulating.contract.guarded import NOTICE_MS
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn, ReportedTimer
+from paxos_rsm.testing.simulating.contract.pending_calls import attempt_tasks, call_times, forget_undos
 
 HORIZON_MS = NOTICE_MS + 400 * 86_400_000
 """Later deadlines never expire. They may stand for "never", and a correct machine need not handle such a time."""
@@ -49,18 +51,20 @@ def expire(members: Sequence[MemberStandIn], at: Position, rnd: Random, delay_ms
     never_armed = [timer for timer in stopped if not timer.was_armed]
 
     # 2. Choose the new time.
-    candidates = _due_by(HORIZON_MS, [*running.values(), *never_armed])
+    times_ms = [timer.due_ms for timer in [*running.values(), *never_armed]] + call_times(first.machine)
+    candidates = sorted(each for each in times_ms if each <= HORIZON_MS)
     if not candidates:
         return
     if delay_ms is None:
-        now_ms = max(first.now_ms, ceil(rnd.choice(candidates).due_ms))
+        now_ms = max(first.now_ms, ceil(rnd.choice(candidates)))
     else:
-        now_ms = max(first.now_ms, ceil(candidates[-1].due_ms)) + delay_ms
+        now_ms = max(first.now_ms, ceil(candidates[-1])) + delay_ms
 
     # 3. Deliver the timeouts. All members but the first run on another day, to expose a use of the real clock.
     expired = [timer.timeout.timer for timer in _due_by(now_ms, running.values())]
     for member in members:
         member.now_ms = now_ms
+        forget_undos(member.machine)
         own = member.running_timers()
         # Any member may be the leader, and propose the timeouts as its own machine has reported them.
         of_leader = rnd.choice((running, own))
@@ -69,6 +73,9 @@ def expire(members: Sequence[MemberStandIn], at: Position, rnd: Random, delay_ms
         with day:
             member.time_out(_due_by(now_ms, stopped), timeouts, at)
 
+    # 4. Run the tasks that are due by now.
+    attempt_tasks([member.machine for member in members], at, rnd)
+
 
 def compare_digests(members: Sequence[MemberStandIn], at: Position) -> None:
     """Raises Breach unless the members have the same digest and the same running digest."""
@@ -76,7 +83,13 @@ def compare_digests(members: Sequence[MemberStandIn], at: Position) -> None:
         digests = {_digest_of(member, method) for member in members}
         if len(digests) > 1:
             detail = f"as time passed, {method} differed in a machine that had restored a snapshot"
-            raise Breach("a restored machine is another", detail, at, advice)
+            raise Breach("a restored machine is another", detail + where_members_differ(members), at, advice)
+
+
+def where_members_differ(members: Sequence[MemberStandIn]) -> str:
+    """Returns the end of a breach's detail."""
+    first, *others = [dump_to_compare(member.machine) for member in members]
+    return next((dumps_remark(first, other) for other in others if other != first), "")
 
 
 def _digest_of(member: MemberStandIn, method: str) -> bytes:

@@ -16,6 +16,7 @@ from typing import Any
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
+from paxos_rsm.servicer.machine.service_machine import ServiceMachine
 from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of, dump_after
 from paxos_rsm.testing.simulating.hash_seeds.job import (
     RepeatedSeed,
@@ -24,6 +25,7 @@ from paxos_rsm.testing.simulating.hash_seeds.job import (
     commands_to_json,
 )
 from paxos_rsm.testing.simulating.hash_seeds.reference import Reference
+from paxos_rsm.testing.simulating.service_watch import watch_service
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 
@@ -53,6 +55,8 @@ def _run_job(job: Mapping[str, Any]) -> ReplayReply:
 
     def make() -> StateMachine:
         machine: StateMachine = as_machine(factory())
+        if isinstance(machine, ServiceMachine):
+            watch_service(machine)  # as in the first process, or the commands after an undo would differ
         return machine
 
     reply = ReplayReply(answers=[], whole=[])
