@@ -15,8 +15,10 @@ as the command, and never imports the user's code. A *worker* runs one version o
     worker.py               loads the user's machine, and runs a server for it
       machine.py              stands between that server and the user's machine
         replay.py               runs the journal (journal.py) again, at the start
+          task_replay.py          fits the journaled outcomes of tasks to the edited code
         runner.py               executes one entry of the journal
         reporter.py             prints each new call (calls.py), in the words of printer.py
+        background.py           prints scheduled commands and the attempts of tasks
         checks.py               warns of mistakes, in the time that check_budget.py allows
         paused_queries.py       answers the copies of a query that has stopped at a breakpoint
         stalls.py               reports a call that hangs

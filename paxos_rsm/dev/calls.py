@@ -9,6 +9,8 @@ class DevCallKind(Enum):
     COMMAND = auto()
     QUERY = auto()
     TIMEOUTS = auto()
+    SCHEDULED = auto()
+    """Timeouts that only make scheduled commands due."""
 
 
 @record

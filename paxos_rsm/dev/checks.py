@@ -12,10 +12,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from paxos_rsm.dev.background import BackgroundPrinter, PendingCallTimes
 from paxos_rsm.dev.calls import DevCallKind
 from paxos_rsm.dev.check_budget import CheckBudget
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import say
+from paxos_rsm.inspection.pending_calls import schedule_of, with_readable_calls
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.servicer.machine.service_machine import declared_codec_of
 from paxos_rsm.servicer.state.codec import DeclaredCodec
@@ -36,6 +38,8 @@ class SeenState:
     attributes: Outline
     digest: bytes
     """Decides whether a change counts, because an attribute may be a cache. Empty if ``dump`` has raised."""
+    due_times: PendingCallTimes
+    """Stands for the pending calls, which ``attributes`` omits."""
 
 
 class CallChecks:
@@ -44,8 +48,9 @@ class CallChecks:
     Each warning is given only once. It waits for :meth:`say_warnings`, so that it follows the line of its call.
     """
 
-    def __init__(self, machine: Any) -> None:
+    def __init__(self, machine: Any, background: BackgroundPrinter | None = None) -> None:
         self._machine = machine
+        self._background = background
         self._budget = CheckBudget()
         self._given_warnings: set[str] = set()
         self._waiting_warnings: list[list[str]] = []
@@ -65,7 +70,7 @@ class CallChecks:
         self, kind: DevCallKind, before: SeenState | None, warning_if_changed: str | None
     ) -> list[str]:
         """Checks the state, and returns the lines that show what the call has changed."""
-        self._is_state_saved = False
+        self.note_change()
         if before is None:
             return []
         after = self._look()
@@ -73,11 +78,16 @@ class CallChecks:
             return []
         with self._charged_to_budget():
             changes = first_differences(before.attributes, after.attributes)
+            if self._background is not None:
+                changes += _first_and_last(self._background.changes_since(before.due_times))
         if warning_if_changed and changes and before.digest != after.digest:
             self.warn(warning_if_changed, *changes)
         if kind is not DevCallKind.QUERY:
             self._check_dump_and_load(after.attributes)
         return changes
+
+    def note_change(self) -> None:
+        self._is_state_saved = False
 
     def after_replay(self) -> None:
         seen = self._look()
@@ -91,7 +101,7 @@ class CallChecks:
         self._is_state_saved = True
         with self._charged_to_budget():
             try:
-                lines = lines_of_state(state_of(self._machine, VALUES_MAX))
+                lines = lines_of_state(state_of(with_readable_calls(self._machine), VALUES_MAX))
             except TooLarge:
                 lines = [TOO_LARGE]
         with suppress(OSError):  # the user has deleted the folder
@@ -124,7 +134,12 @@ class CallChecks:
                 digest = self._machine.digest()
             except Exception:  # `_check_dump_and_load` reports it
                 digest = b""
-            return SeenState(attributes, digest)
+            schedule = schedule_of(self._machine)
+            if schedule is None or self._background is None:
+                return SeenState(attributes, digest, {})
+            for name in schedule.methods:
+                del attributes.parts[f".{name}"]
+            return SeenState(attributes, digest, self._background.due_times())
 
     def _check_dump_and_load(self, attributes: Outline) -> None:
         """Compares attributes instead of dumps, because a dump that has lost something often equals the next one."""

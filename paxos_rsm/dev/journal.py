@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.servicer.messages.calls import FINISH_TASK, START_TASKS
 from paxos_rsm.util.printable import printable
 
 UNVERSIONED = 0
@@ -26,7 +27,7 @@ class JournalEntry(NamedTuple):
     version: int
     """The ``code_version`` under which the entry first ran."""
     name: str
-    """The call as text, which stays readable after its method is renamed."""
+    """The call as text, which stays readable after its method is renamed. A Start or a Finish has only its path."""
     command: str = ""
     """The command's bytes, in hex."""
     result: str = ""
@@ -37,6 +38,11 @@ class JournalEntry(NamedTuple):
     @property
     def is_command(self) -> bool:
         return not self.timeouts
+
+    @property
+    def is_of_task(self) -> bool:
+        """Whether it is a Start or a Finish, which the member has sent itself."""
+        return self.name in (START_TASKS, FINISH_TASK)
 
     @property
     def place(self) -> str:
@@ -84,5 +90,7 @@ def _journal_text(entries: Iterable[JournalEntry]) -> str:
 
 
 def _history_text(entries: Iterable[JournalEntry]) -> str:
-    lines = [f"{entry.name} -> {entry.answer}" for entry in entries if entry.is_command]
+    lines = [
+        f"{entry.name} -> {entry.answer}" for entry in entries if entry.is_command and not entry.is_of_task
+    ]
     return "".join(printable(line) + "\n" for line in lines)

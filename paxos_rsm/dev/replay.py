@@ -15,18 +15,22 @@ from paxos_rsm.dev.journal import UNVERSIONED, CallJournal, JournalEntry
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.runner import EntryRunner
 from paxos_rsm.dev.stalls import StallWatch
+from paxos_rsm.dev.task_replay import TaskReplay
 from paxos_rsm.dev.terminal import say
+from paxos_rsm.inspection.pending_calls import schedule_of
 from paxos_rsm.machines.base import VERSION, Position, Timeout
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.machines.version_floor import FIRST_VERSION
 from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.servicer.messages.calls import FINISH_TASK
 from paxos_rsm.util.running import OtherCode, run_as
 from paxos_rsm.util.structs import record
 
 LISTED_MAX = 5
 """Maximum number of listed calls that answer differently."""
 START = Position(0, 0)
-"""The position of the replay's announcements, which are in no log."""
+"""The position of the replay's announcements and interruptions, which are in no log."""
+REPEATED_WORK = "earlier results of the task {} do not fit this code, so its pending calls run again"
 
 
 @record
@@ -44,6 +48,8 @@ class JournalReplay:
         self._code_version = code_version
         self._runner = runner
         self._stalls = stalls
+        schedule = schedule_of(machine)
+        self._tasks = None if schedule is None else TaskReplay(machine, schedule)
         self._reached_version = UNVERSIONED
         self._changes: list[_ChangedAnswer] = []
         self._has_traceback = False
@@ -62,6 +68,7 @@ class JournalReplay:
                 entries.append(self._run_again(entry))
             if self._code_version != UNVERSIONED:
                 self._announce(self._code_version)
+            entries += self._interrupt_attempts()
         self._stalls.note_end()
         self._runner.forget_exception()  # or the next query would show it
         journal.replace(entries)
@@ -88,6 +95,8 @@ class JournalReplay:
 
     def _run_again(self, old: JournalEntry) -> JournalEntry:
         self._stalls.note_start(f"the earlier call {old.name}")
+        if old.is_of_task:
+            return self._run_task_command(old)
         try:
             new = run_as(OtherCode.RAW, self._runner.execute, old, operator.call)
         except Exception as error:
@@ -97,6 +106,23 @@ class JournalReplay:
             self._note_change(old, new)
         return new
 
+    def _run_task_command(self, old: JournalEntry) -> JournalEntry:
+        """It runs none of the user's code."""
+        if self._tasks is None:  # an edit has removed all marked methods
+            return old
+        new = self._runner.execute(self._tasks.adapted(old), operator.call)
+        self._tasks.note_result(old, new)
+        return new
+
+    def _interrupt_attempts(self) -> list[JournalEntry]:
+        if self._tasks is None:
+            return []
+        entries = []
+        for command in self._tasks.interruptions():
+            entry = JournalEntry(START.slot, START.index, [], self._code_version, FINISH_TASK, command.hex())
+            entries.append(self._runner.execute(entry, operator.call))
+        return entries
+
     def _note_change(self, old: JournalEntry, new: JournalEntry) -> None:
         traceback = [] if self._has_traceback else self._runner.take_traceback()
         if traceback:
@@ -105,7 +131,7 @@ class JournalReplay:
 
     def _say_changes(self, entries: list[JournalEntry]) -> None:
         """Prints how many commands ran again, and the first of those that answer differently."""
-        commands = [entry for entry in entries if entry.is_command]
+        commands = [entry for entry in entries if entry.is_command and not entry.is_of_task]
         if commands:
             say(f"earlier commands: {len(commands)} ran again, {len(self._changes)} answered differently")
         for change in self._changes[:LISTED_MAX]:
@@ -115,3 +141,6 @@ class JournalReplay:
                 f"now {change.new.answer}",
                 *change.traceback,
             )
+        if self._tasks is not None:
+            for name in self._tasks.repeated_tasks():
+                say(REPEATED_WORK.format(name))

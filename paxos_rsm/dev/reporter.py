@@ -61,10 +61,17 @@ class CallReporter:
             self._checks.warn(QUERY_HAS_CHANGED.format(call.method), f"self.{attribute}")
         details = self._runner.take_traceback()
         details += self._checks.after_call(call.kind, before, warning)
-        if call.kind is DevCallKind.TIMEOUTS:
+        if call.kind is DevCallKind.SCHEDULED:
+            self.say_scheduled_commands(details)
+        elif call.kind is DevCallKind.TIMEOUTS:
             say_call(call.name, "", took_s, *details)
+            self.say_scheduled_commands([])
         elif details or not self._is_silent(call, result):
             say_call(call.name, self._printer.answer_of(call.request, result), took_s, *details)
+
+    def say_scheduled_commands(self, changes: list[str]) -> None:
+        if self._runner.background is not None:
+            self._runner.background.say_commands(changes)
 
     def _warning_if_changed(self, call: DevCall, result: bytes) -> str | None:
         """Returns the warning for a call that must have left the state alone, or None if it may change the state."""

@@ -1,10 +1,11 @@
 """Executes the entries of the journal on the user's machine, for ``paxos-rsm dev``."""
 
 from bdb import BdbQuit
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any
 
+from paxos_rsm.dev.background import BackgroundPrinter
 from paxos_rsm.dev.journal import JournalEntry
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.printer import CallPrinter
@@ -32,6 +33,8 @@ class EntryRunner(CallObserver):
         self._printer = printer
         self._exception: Exception | None = None
         self._written_attribute: str | None = None
+        self.background: BackgroundPrinter | None = None
+        """Gets the scheduled commands that run. None during the replay."""
 
     def execute(self, entry: JournalEntry, call: Callable[..., Any]) -> JournalEntry:
         """Returns the entry with its result on this code. ``call(method, *arguments)`` must call the user's method."""
@@ -91,6 +94,18 @@ class EntryRunner(CallObserver):
 
     def note_exception(self, error: Exception) -> None:
         self._exception = error
+
+    def note_scheduled_call(self, method: str, key: Hashable, args: Mapping[str, Any]) -> None:
+        if self.background is not None:
+            self.background.note_call(method, key, args)
+
+    def note_postponed_call(
+        self, method: str, key: Hashable, entry: Mapping[str, Any], error: Exception
+    ) -> None:
+        if error is self._exception:  # its own line has the traceback
+            self.forget_exception()
+        if self.background is not None:
+            self.background.note_failure(method, key, entry, error)
 
     def note_writing_query(self, method: UserMethod, attribute: str) -> None:
         self._written_attribute = attribute

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from paxos_rsm.dev.muting import muted
 from paxos_rsm.dev.terminal import STDIN, is_background_job
+from paxos_rsm.inspection.pending_calls import with_readable_calls
 from paxos_rsm.util.printable import printable
 from paxos_rsm.util.states.expressions import evaluate, is_expression
 from paxos_rsm.util.states.outline import Copy, state_of
@@ -57,7 +58,7 @@ def say_state(machine: object, typed: str = "") -> None:
         if is_expression(typed):
             lines = lines_of_values(_value_or_error(typed, machine))
         else:
-            lines = lines_of_state(state_of(machine), containing=typed)
+            lines = lines_of_state(state_of(with_readable_calls(machine)), containing=typed)
 
     if lines:
         print(*lines, sep="\n")
@@ -71,6 +72,6 @@ def say_state(machine: object, typed: str = "") -> None:
 
 def _value_or_error(expression: str, machine: object) -> dict[str, Copy]:
     try:
-        return evaluate(expression, machine)
+        return evaluate(expression, machine, with_readable_calls(machine))
     except Exception as error:
         return {expression: f"{type(error).__name__}: {error}"}

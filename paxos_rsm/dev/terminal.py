@@ -31,7 +31,11 @@ def say(line: str, *details: str) -> None:
 def say_call(call: str, answer: str, took_s: float, *details: str) -> None:
     """Prints the line of a call. ``answer`` is empty for timeouts, which have none."""
     outcome = f"{call} -> {answer}" if answer else call
-    say(f"{time.strftime('%X')} {outcome} ({took_s * 1000:.1f} ms)", *details)
+    say_timed(f"{outcome} ({took_s * 1000:.1f} ms)", *details)
+
+
+def say_timed(line: str, *details: str) -> None:
+    say(f"{time.strftime('%X')} {line}", *details)
 
 
 def readable(text: str) -> str:

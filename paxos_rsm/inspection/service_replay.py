@@ -5,29 +5,62 @@ slot get "not executed" (protocol.md, "The undo"), and their callers may repeat 
 can remove or add such an exception, which must not change which attempts count.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from paxos_rsm._proto.servicer_pb2 import TaskOutcome, TaskStart
 from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.core.paxos.types import Batch, Slot, split_frames
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.inspection.pending_calls import arguments_text, schedule_of
 from paxos_rsm.machines.base import Caller, Position
 from paxos_rsm.machines.frames import Frame
 from paxos_rsm.server.bootstrap.replaying import LogReplay
 from paxos_rsm.server.bootstrap.stored_log import StoredLog
+from paxos_rsm.servicer.machine.observer import CallObserver
+from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule
+from paxos_rsm.servicer.machine.scheduling.task_commands import COUNTED
 from paxos_rsm.servicer.machine.service_machine import (
     ServiceMachine,
     declared_codec_of,
     local_state_of,
     upgrades_of,
 )
-from paxos_rsm.servicer.messages.calls import STARTING, decode_call, key_in, metadata_of
+from paxos_rsm.servicer.messages.calls import (
+    STARTING,
+    decode_call,
+    key_in,
+    metadata_of,
+)
+from paxos_rsm.servicer.messages.task_text import failure_text, task_request_in
+from paxos_rsm.util.printable import printable
 
 FIRST_PASS = (
     "the log first runs without --skip, to find the commands that were not executed. If a command hangs, stop before "
     "its slot with --until instead"
 )
+
+
+class _ScheduledCallLines(CallObserver):
+    """Shows scheduled commands. They have no index in their slot, and cannot be skipped."""
+
+    def __init__(self, machine: ServiceMachine, schedule: CallSchedule, show: Callable[[str], None]) -> None:
+        self._machine = machine
+        self._schedule = schedule
+        self._show = show
+
+    def note_scheduled_call(self, method: str, key: Hashable, args: Mapping[str, Any]) -> None:
+        self._show(f"> {self._name_of(method, args)}")
+
+    def note_postponed_call(
+        self, method: str, key: Hashable, entry: Mapping[str, Any], error: Exception
+    ) -> None:
+        failure = failure_text(repr(error), entry["due_ms"] - self._machine.time_ms)
+        self._show(f"< {self._name_of(method, entry['args'])} {failure}")
+
+    def _name_of(self, method: str, args: Mapping[str, Any]) -> str:
+        return f"scheduled {type(self._machine).__name__}/{method} {arguments_text(self._schedule, args)}"
 
 
 class ServiceReplay(LogReplay):
@@ -48,6 +81,16 @@ class ServiceReplay(LogReplay):
         """The commands without a key that have run after another one of their method in their slot."""
         self.possible_repetition: tuple[Position, Position] | None = None
         """The first such command that has run again in a later slot, and the position of that run."""
+        self._finished_ids: set[bytes] = set()
+        """The calls of tasks that have had a success."""
+        self.unmatched_successes: list[Position] = []
+        """The logged successes of tasks that have found no call."""
+        schedule = schedule_of(machine)
+        if schedule is not None:
+            local_state_of(machine).observer = _ScheduledCallLines(machine, schedule, self._show_in_slot)
+
+    def _show_in_slot(self, text: str) -> None:
+        self._show(printable(f"{self.applied_slot + 1} {text}"))
 
     def begin(self, base: Slot) -> None:
         super().begin(base)
@@ -109,9 +152,18 @@ class ServiceReplay(LogReplay):
         [result] = super()._run([command], at, caller)
         if result == STARTING:
             self._unexecuted.add(at)
+        elif (request := task_request_in(command)) is not None:  # no undo delays these
+            self._note_task_command(request, result, at)
         elif not key:
             self._note_run(command, at, shares_slot=shares_slot)
         return result
+
+    def _note_task_command(self, request: TaskStart | TaskOutcome, result: bytes, at: Position) -> None:
+        if isinstance(request, TaskStart) or request.error or request.id in self._finished_ids:
+            return
+        self._finished_ids.add(request.id)
+        if result != COUNTED:
+            self.unmatched_successes.append(at)
 
     def _note_run(self, command: bytes, at: Position, *, shares_slot: bool) -> None:
         earlier = self._doubtful.get(command)

@@ -30,7 +30,8 @@ def state(
 
     The output is the dump, or with --machine the attributes after any migrations. The class or one of its bases must
     have the name of the one that saved the state. An object appears once, and elsewhere as its path. A terminal gets
-    only the beginning of a long output.
+    only the beginning of a long output. The pending calls of a scheduled command or a task appear under its name, and
+    none of them runs.
 
     --diff compares the dump before and after an upgrade to --machine, or two SOURCEs, or the members in --endpoints. It
     prints a path for jq that is lost, added, changed, renamed or reordered. Look out for "type changed", as when a

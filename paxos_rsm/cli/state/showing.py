@@ -12,6 +12,7 @@ from paxos_rsm.cli.output import one_line, warn
 from paxos_rsm.cli.state.sources import read_state
 from paxos_rsm.cli.state.users_code import new_machine, running_users_code
 from paxos_rsm.inspection.dumps import dump_in
+from paxos_rsm.inspection.pending_calls import with_readable_calls
 from paxos_rsm.inspection.trial import load_saved
 from paxos_rsm.util.states.expressions import evaluate, is_expression
 from paxos_rsm.util.states.outline import state_of
@@ -50,15 +51,16 @@ def show_attributes(settings: GlobalOptions, source: Path | None, machine_name: 
 
 
 def _matching_lines(machine: object, wanted: str) -> list[str]:
+    view = with_readable_calls(machine)
     if is_expression(wanted):
         try:
-            values = evaluate(wanted, machine)
+            values = evaluate(wanted, machine, view)
         except MemoryError:
             raise
         except Exception as error:
             raise Failure(f"{wanted} raised {type(error).__name__}: {error}") from None
         return lines_of_values(values)
-    lines = lines_of_state(state_of(machine), containing=wanted)
+    lines = lines_of_state(state_of(view), containing=wanted)
     if not lines:
         raise Failure(
             f"nothing in the state contains {wanted}" if wanted else "the instance has no attributes"

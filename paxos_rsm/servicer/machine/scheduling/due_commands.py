@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Any
 
 from paxos_rsm.machines.base import CLOCK, RAISED_IN, OneShot, Timeout
+from paxos_rsm.servicer.machine.local_state import LocalState
 from paxos_rsm.servicer.machine.scheduling import repetitions
 from paxos_rsm.servicer.machine.scheduling.queues import COMMANDS, QueuedCall
 from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule, code_of_step
@@ -40,9 +41,10 @@ Failures = dict[QueuedCall, Exception]
 class DueCommands:
     """Decides which steps the timeouts of a frame cause. It keeps nothing between two frames."""
 
-    def __init__(self, schedule: CallSchedule, steps: Steps) -> None:
+    def __init__(self, schedule: CallSchedule, steps: Steps, local: LocalState) -> None:
         self._schedule = schedule
         self._steps = steps
+        self._local = local
 
     def timers(self, machine: Any) -> list[OneShot]:
         """Returns the timers that make the leader log the next time that a call needs. The ID of one is that time."""
@@ -60,7 +62,7 @@ class DueCommands:
     def time_out(self, machine: Any, timeouts: Sequence[Timeout], slot: int, *, has_new_terms: bool) -> None:
         """Call this when the machine has taken the time from these timeouts."""
         schedule, steps = self._schedule, self._steps
-        if has_new_terms and schedule.queues(machine).failing.total():
+        if has_new_terms and self._local.retries_with_new_code and schedule.queues(machine).failing.total():
             steps.execute(machine, _retry_failed_now, (schedule,))
         for name, due_ms in repetitions.logged_cron_times(machine, schedule, timeouts):
             steps.execute(machine, repetitions.set_cron_time, (schedule, name, due_ms))
@@ -93,6 +95,10 @@ class DueCommands:
     def _run_until_failure(self, machine: Any, calls: Iterator[QueuedCall]) -> Failures:
         """Leaves the changes of the call that has raised."""
         for call in calls:
+            queues = self._schedule.queues(machine)
+            if queues.has(call):
+                args = queues.calls[call.method][call.key]["args"]
+                self._local.observer.note_scheduled_call(call.method, call.key, args)
             try:
                 self._steps.execute(machine, _run_call, (self._schedule, call))
             except StepFailed as failed:
@@ -120,6 +126,9 @@ class DueCommands:
         self._steps.undo(machine, BATCH, slot, REMEDY)
         for call, error in failures.items():
             self._steps.execute(machine, _retry_later, (self._schedule, call, type(error).__name__))
+            entry = self._schedule.queues(machine).calls[call.method].get(call.key)
+            if entry is not None:
+                self._local.observer.note_postponed_call(call.method, call.key, entry, error)
 
 
 # ---- the steps -----------------------------------------------------------------------------------------------
