@@ -87,6 +87,15 @@ def test_a_cancelled_task_gets_no_further_attempt(log, attempt):
     assert (log.start(), log.pending("send")) == ([], {})
 
 
+def test_cancelled_tasks_take_no_place_of_a_start(log):
+    log.do("[self.send.schedule('a', key=key) for self in [self] for key in range(4)]")
+    log.start()
+    log.do("[self.send.cancel(key) for self in [self] for key in range(4)]")
+    log.advance(HOLD_MS)
+    log.do("self.send.schedule('a', key=4)")
+    assert [each.key for each in log.start(1)] == list(log.pending("send")) == [4]
+
+
 def test_a_cancelled_task_is_kept_while_its_late_attempt_runs(log, attempt):
     log.finish(attempt.failure(TimeoutError()))
     log.do("self.send.cancel('k')")
