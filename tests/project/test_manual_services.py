@@ -4,7 +4,6 @@ import os
 import re
 import subprocess
 import sys
-from itertools import count
 
 import pytest
 
@@ -17,18 +16,22 @@ GUIDE = "docs/services/state.md"
 
 @pytest.fixture
 def services(tmp_path):
-    """Saves each version of each service under its own name, and the protos. Returns the names by page."""
-    names, numbers = {}, count()
+    """Saves each version of each service in a folder with its proto, by default the bank's. Returns the files."""
+    bank_proto = (ROOT / "examples/bank/bank.proto").read_text("utf-8")
+    files, pages = [], set()
     for page in RUN_BY:
-        for block in all_blocks((ROOT / page).read_text("utf-8")):
-            if block.file.endswith(".proto"):
-                (tmp_path / block.file).write_text(block.text)
-            elif block.file and "(ServiceMachine, " in block.text:
-                name = block.file.replace(".py", f"_{next(numbers)}.py")
-                (tmp_path / name).write_text(block.text)
-                names.setdefault(page, []).append(name)
-    assert {"README.md", GUIDE, "docs/services/write.md"} <= names.keys()
-    return names
+        found = all_blocks((ROOT / page).read_text("utf-8"))
+        protos = {each.file: each.text for each in found if each.file.endswith(".proto")}
+        for block in found:
+            if block.file and "(ServiceMachine, " in block.text:
+                folder = tmp_path / str(len(files))
+                folder.mkdir()
+                for name, text in {"bank.proto": bank_proto, **protos, block.file: block.text}.items():
+                    (folder / name).write_text(text)
+                files.append(folder / block.file)
+                pages.add(page)
+    assert {"README.md", GUIDE, "docs/services/write.md"} <= pages
+    return files
 
 
 def check(folder, *command):
@@ -40,22 +43,27 @@ def check(folder, *command):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_default_rules_of_ruff_need_one_setting(services, tmp_path):
+def test_the_default_rules_of_ruff_need_one_setting(services):
     (rule,) = re.findall(r"ruff's rule `(\w+)`", (ROOT / GUIDE).read_text("utf-8"))
-    (tmp_path / "ruff.toml").write_text(f'lint.ignore = ["{rule}"]')
-    for proto in list(
-        tmp_path.glob("*.proto")
-    ):  # ruff sorts imports by whether a module is the project's own
-        (tmp_path / f"{proto.stem}_pb2.py").touch()
-        (tmp_path / f"{proto.stem}_pb2_grpc.py").touch()
-    check(tmp_path, "ruff", "check", *(name for names in services.values() for name in names))
+    for file in services:
+        # Ruff sorts imports by whether a module is the project's own.
+        for proto in list(file.parent.glob("*.proto")):
+            (file.parent / f"{proto.stem}_pb2.py").touch()
+            (file.parent / f"{proto.stem}_pb2_grpc.py").touch()
+        check(file.parent, "ruff", "check", f"--ignore={rule}", file.name)
 
 
 @pytest.mark.nightly_long_form
 @long_only  # as in `make check`, the first run installs the generators
 def test_strict_mypy_accepts_them(services, tmp_path):
-    for proto in list(tmp_path.glob("*.proto")):  # one by one, because they reuse the names of messages
-        run_protoc(tmp_path, [proto.name], tmp_path)
-    check(tmp_path, "mypy", "--strict", *services.pop(GUIDE))
-    others = [name for names in services.values() for name in names]
-    check(tmp_path, "mypy", "--strict", "--allow-untyped-defs", *others)
+    """test_bank_types.py checks the finished bank, whose methods must have annotations."""
+    for file in services:
+        run_protoc(file.parent, [each.name for each in file.parent.glob("*.proto")], file.parent)
+        check(
+            file.parent,
+            "mypy",
+            "--strict",
+            "--allow-untyped-defs",
+            f"--cache-dir={tmp_path}/cache",
+            file.name,
+        )

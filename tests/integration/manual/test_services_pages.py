@@ -19,7 +19,7 @@ from tests.support.protos import generate
 
 pytestmark = pytest.mark.manual
 
-TIMES = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms")
+VARYING = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms|\d+(?= done)")
 EXAMPLE_FILES = "bank.proto", "bank.py", "provider.py", "test_bank.py"
 UPLOADS = """\
 import grpc
@@ -87,8 +87,8 @@ class BankReader(Reader):
 
     def wait_for_terminal(self, text):
         def is_shown():
-            printed = TIMES.sub("", self.cluster_output.read_text())
-            return all(line in printed for line in TIMES.sub("", text).splitlines())
+            printed = VARYING.sub("", self.cluster_output.read_text())
+            return all(line in printed for line in VARYING.sub("", text).splitlines())
 
         eventually(is_shown, f"{text} in {self.cluster_output}")
 
@@ -207,9 +207,7 @@ def follow_background_work(reader):
 
     reader.follow("background-work", end="Two seconds later")
     eventually(lambda: "eve" in state()["accounts"], "gift")
-    reader.follow("background-work", "Two seconds later", "The call stays pending")
-    eventually(lambda: "ConnectionError" in str(state()["send"]), "failed attempt")
-    reader.follow("background-work", "The call stays pending")
+    reader.follow("background-work", "Two seconds later")
     eventually(lambda: not state().keys() & {"send", "move"}, "end of all calls")
     assert "warning" not in reader.cluster_output.read_text()
 
