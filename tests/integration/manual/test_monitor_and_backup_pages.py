@@ -1,4 +1,7 @@
-"""The examples of operate/monitor.md and operate/backup.md print what they show, on a cluster of the bank."""
+"""The examples of operate/monitor.md and operate/backup.md print what they show, on a cluster of the bank.
+
+So does the runbook's section on stuck calls.
+"""
 
 import re
 import shutil
@@ -74,3 +77,20 @@ def test_a_backup_is_taken_rehearsed_and_restored(reader):
     (line,) = typed(restore.replace("10.0.0.", "127.0.1.").replace("/var/lib/paxos", "paxos-rsm-cluster"))
     assert "set-aside/1" in reader.type(line)
     assert "sound" in reader.type("paxos-rsm verify paxos-rsm-cluster/n1/set-aside/1")
+
+
+def test_a_failing_task_is_found_and_its_warning_ends(reader):
+    (block,) = blocks("docs/operate/runbook.md", "## Scheduled calls are stuck", "## The state cannot")
+    doctor, search = typed(block.text)
+    warning, _, pending = shown(block.text).partition("\n")
+    outage = reader.folder / "outage"
+    outage.touch()
+    reader.type("paxos-rsm call Bank Deposit name=ann cents=500")
+    reader.type("paxos-rsm call Bank PayOut source=ann iban=DE02 cents=100 --caller ann")
+
+    eventually(lambda: warning in reader.run(doctor)[1], "the fifth failure")
+    pattern = re.escape(pending).replace("…", ".*").replace(r"\ 5,", r"\ \d+,")
+    eventually(lambda: re.fullmatch(pattern, reader.type(f"{search} 2>errors")), "the pending call")
+
+    outage.unlink()
+    eventually(lambda: "Everything is well" in verdict(reader.run(doctor)[1]), "the payout")
