@@ -59,7 +59,16 @@ class ProgramFailed(PaxosRsmError, AssertionError):
 
 
 class World(WorldBase):
-    """The simulated world, which is passed to the program."""
+    """The simulated world, which is passed to the program.
+
+    Faults occur at random, and you can also inject them yourself:
+
+    - A :meth:`process`, or a server such as ``cluster["n1"]``, has ``kill()``, ``lose_power()``, ``freeze()``,
+      ``thaw()`` and ``start()``.
+    - ``world.network.cuts.add((a.machine, b.machine))`` cuts the link from one of them to another, in that direction.
+    - ``cluster["n1"].machine.disk.lie_about_syncs()`` makes that disk lose synced data.
+    - ``await cluster.add(client)`` and ``await cluster.remove(client, "n1")`` change the membership.
+    """
 
     def __init__(self, loop: WorldLoop, drawn: Random, run: ProgramRun) -> None:
         super().__init__(loop, drawn, run.seed)
@@ -112,8 +121,11 @@ class World(WorldBase):
     def process(self, main: Main | str, *arguments: Any, name: str | None = None) -> Supervised:
         """Runs ``await main(*arguments)`` as a process on its own machine. Await the returned object for the result.
 
-        A killed process is restarted after a while. Functions share the global variables of their modules. To import
-        the module again for each process, pass a name: ``"package.module:main"``.
+        A process that a random fault kills is restarted after a while, and so is one that raises ClientError or
+        OSError. After your own ``kill()``, call its ``start()``, or :meth:`heal`.
+
+        Functions share the global variables of their modules. To import the module again for each process, pass a
+        name: ``"package.module:main"``.
 
         :param name: the name of the process and its machine in failure reports, by default that of ``main`` with a
             number.
@@ -168,6 +180,9 @@ def simulate_program(
             await world.process(worker, cluster.endpoints)
 
         simulate_program(program, seeds=100)
+
+    A seed also fails if a server crashes unexpectedly or breaks a rule of the protocol. A nondeterministic state
+    machine can cause that, and so can a disk that you have told to lose synced data. Please report any other such seed.
 
     Issues a UserWarning if all seeds pass, but no fault has hit a process of the program in any of them.
 

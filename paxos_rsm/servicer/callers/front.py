@@ -34,7 +34,8 @@ def add_service_to_server(
         add_service_to_server(Bank, client, server, caller=lambda context: SUBJECT.get())
 
     Only ``idempotency-key`` and the class's ``metadata_keys`` are forwarded, so tokens stay out of the log. Methods
-    with :func:`private` or :func:`not_replicated` are left out.
+    with :func:`private` or :func:`not_replicated` are left out. The errors of ``client`` reach the callers, and may
+    name the members' addresses.
 
     :param service: the class that the members run. The front never creates an instance.
     :param client: a Client for ``grpc.server``, or an AsyncClient or embedded Server for ``grpc.aio.server``. Its
