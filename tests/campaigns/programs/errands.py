@@ -46,6 +46,9 @@ POLL_S = 0.05
 WAIT_S = 45
 """Simulated seconds without faults after which a condition counts as never met. A second retry would take longer."""
 HOLD_S = 2
+PAUSE_TIMEOUT_S = 3
+STALLS_S = (0, 0.3, 1, PAUSE_TIMEOUT_S + 2)
+"""Seconds between two restarts of a rollout."""
 VERBS = {"plan": 10, "move": 3, "cancel": 3, "replace": 3, "fail": 1}
 HABITS = {"": 12, SENDS: 3, CANCELS: 1, FAILS_ONCE: 2, NEEDS_FIX: 1}
 """The weights of both."""
@@ -71,7 +74,7 @@ class ErrandsOperator:
         tuning = Tuning(
             log_segment_bytes=SEGMENT_BYTES,
             snapshot_log_bytes=SNAPSHOT_LOG_BYTES,
-            pause_timeout_ms=world.random.choice([2000, 5000]),
+            pause_timeout_ms=1000 * PAUSE_TIMEOUT_S,
         )
         self.cluster = SimulatedCluster(world, self._supervise, 3, self._make_service, tuning)
 
@@ -211,8 +214,8 @@ class ErrandsOperator:
         draw, release = self.world.random, self.newest_release + 1
         for member in draw.sample(self.members, len(self.members)):
             if member.release != release:
+                await self.world.sleep(draw.choice(STALLS_S))
                 await self._restart(member, release)
-                await self.world.sleep(draw.choice([0, 0.3, 1]))
         self.newest_release = release
         await self._await_version()
 
@@ -309,8 +312,15 @@ async def write(operator):
         await asyncio.sleep(draw.uniform(0, 1.5))
 
 
+def fail_at_broken_callback(world, loop, context):
+    """The runner of a task consists of callbacks, whose exceptions asyncio would only log."""
+    if "handle" in context:
+        world.fail(context["exception"])
+
+
 async def errands(world, work_s):
     operator, draw = ErrandsOperator(world), world.random
+    world.loop.set_exception_handler(partial(fail_at_broken_callback, world))
     watching = asyncio.create_task(operator.watch())
     watching.add_done_callback(lambda _: watching.cancelled() or world.fail(watching.exception()))
     clients = [world.process(write, operator) for _ in range(CLIENTS)]

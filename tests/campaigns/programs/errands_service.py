@@ -4,6 +4,7 @@ from importlib import import_module
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
 from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.servicer.machine.scheduling.decorators import NEVER_MS
 from tests.support.protos import compiled
 
 PROTO = """
@@ -53,7 +54,7 @@ class Errands(ServiceMachine, stubs.ErrandsServicer):
             return Errand()
         self.placed.add(errand.name)
         if errand.odd_member == here().machine.name:
-            self.ring.schedule(DEBRIS, "", 0, after=86_400, key=ODD_KEY)
+            self.ring.schedule(DEBRIS, after=86_400, key=ODD_KEY)
         if errand.verb == "fail":
             self.ruin()
         if errand.verb == "move":
@@ -65,9 +66,9 @@ class Errands(ServiceMachine, stubs.ErrandsServicer):
         return Errand()
 
     @scheduled
-    def ring(self, name: str, habit: str, fails_until_ms: int):
+    def ring(self, name: str, habit: str = "", fails_until_ms: int = 0, fails_in_version: int = 0):
         self.note("ring", name)
-        if self.time_ms < fails_until_ms or (habit == NEEDS_FIX and self.code_version < FIXED_VERSION):
+        if self.time_ms < fails_until_ms and self.code_version == fails_in_version:
             self.ruin()
         if habit == SENDS:
             self.plan(SEND, f"{name}+", "", 0, "")
@@ -95,8 +96,11 @@ class Errands(ServiceMachine, stubs.ErrandsServicer):
         self.history.append((kind, self.time_ms, *details))
 
     def plan(self, method, name, key, after_ms, habit):
-        fails_until_ms = self.time_ms + after_ms + 1000 if habit == FAILS_ONCE else 0
-        args = (name, habit, fails_until_ms) if method == RING else (name,)
+        args = [name, habit] if method == RING else [name]
+        if habit == FAILS_ONCE:
+            args += [self.time_ms + after_ms + 1000, self.code_version]
+        elif habit == NEEDS_FIX:
+            args += [NEVER_MS, FIXED_VERSION - 1]
         try:
             getattr(self, method).schedule(*args, after=after_ms / 1000, key=key or None)
         except ValueError:
@@ -111,7 +115,9 @@ class Errands(ServiceMachine, stubs.ErrandsServicer):
             return
         if method == SEND:
             after_ms = 0
-        getattr(self, method).schedule(*entry["args"].values(), after=after_ms / 1000, key=key)
+        parameters = getattr(type(self), method).parameters
+        args = [entry["args"][each] for each in parameters if each in entry["args"]]
+        getattr(self, method).schedule(*args, after=after_ms / 1000, key=key)
         self.note("move", method, key, after_ms, entry.get("attempts", 0))
 
     def cancel(self, method, key):
@@ -120,7 +126,7 @@ class Errands(ServiceMachine, stubs.ErrandsServicer):
 
     def ruin(self):
         self.note(DEBRIS)
-        self.ring.schedule(DEBRIS, "", 0)
+        self.ring.schedule(DEBRIS)
         self.send.schedule(DEBRIS)
         for key in KEYS:
             self.ring.cancel(key)
