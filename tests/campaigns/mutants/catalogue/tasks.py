@@ -99,12 +99,24 @@ TASKS = (
     ),
     Mutant(
         name="stop-does-not-wait-for-tasks",
-        at=f"{RUNNER}.drain",
+        at=f"{RUNNER}.finish",
         old="await self._drained.wait()",
         new="pass",
         rule="a rollout repeats no attempt",
         why="a clean stop loses the outcomes of running attempts",
         program="errands",
+    ),
+    Mutant(
+        name="hand-over-does-not-wait-for-tasks",
+        at="servicer.port.grpc_port:ServicePort.prepare_hand_over",
+        old="if not self._task_runners or",
+        new="if True or",
+        rule="a rollout repeats no attempt",
+        why="the next leader pauses while the stopping one still runs attempts",
+        tests=(
+            "tests/unit/servicer/scheduling/test_task_runner.py::"
+            "test_a_leader_that_stops_in_a_rollout_logs_its_outcomes_before_another_can_pause",
+        ),
     ),
     Mutant(
         name="running-attempts-take-no-place",

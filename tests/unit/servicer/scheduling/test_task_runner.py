@@ -194,6 +194,26 @@ async def test_a_pause_waits_for_the_running_attempts_and_none_begins():
         await see(members, "a", "b")
 
 
+@pytest.mark.parametrize(
+    ("upgraded", "after_s"), [([2], 0), ([2, 1], 2)], ids=["before the pause", "after its timeout"]
+)
+async def test_a_leader_that_stops_in_a_rollout_logs_its_outcomes_before_another_can_pause(upgraded, after_s):
+    async with cluster(pause_timeout_ms=3000) as (members, workers):
+        await do(members[0], f"self.send.schedule('a', after={after_s})")
+        for index in upgraded:
+            await members.deploy(index, workers.release(2))
+        await workers.reach(1)
+        await until(lambda: members[0].replica.status().obstacle)
+        deploying = asyncio.create_task(members.deploy(0, workers.release(2)))
+        await asyncio.sleep(2)
+        workers.end(0)
+        await deploying
+        if 1 not in upgraded:
+            await members.deploy(1, workers.release(2))
+        await until(lambda: machine_of(members[0]).seen or len(workers.begun) > 1)
+        assert len(workers.begun) == 1
+
+
 async def test_tasks_go_on_after_a_pause_has_timed_out():
     async with cluster(pause_timeout_ms=3000) as (members, workers):
         await do(members[0], "self.send.schedule('a', after=2)")
