@@ -12,16 +12,19 @@ The constants here decide results, so they are permanent.
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
+from uuid import UUID
 
-from paxos_rsm.machines.base import CLOCK, RAISED_IN, OneShot, Timeout
+from paxos_rsm.machines.base import CLOCK, RAISED_IN, OneShot, Position, Timeout
+from paxos_rsm.servicer.machine.context import uuids_of
 from paxos_rsm.servicer.machine.local_state import LocalState
 from paxos_rsm.servicer.machine.scheduling import repetitions
 from paxos_rsm.servicer.machine.scheduling.queues import COMMANDS, QueuedCall
-from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule, code_of_step
+from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule
 from paxos_rsm.servicer.machine.sources import StepInputs
 from paxos_rsm.servicer.machine.step_failure import StepFailed
 from paxos_rsm.servicer.machine.steps import Steps
+from paxos_rsm.servicer.state.declared.values import encode_values
 from paxos_rsm.util.running import run_as
 
 BATCH_CALLS = 250
@@ -36,6 +39,13 @@ RAISED = (
 REMEDY = "Fix the method that has raised"
 
 Failures = dict[QueuedCall, Exception]
+
+
+class FramePlace(NamedTuple):
+    """Names a frame of timeouts. Several can share a position."""
+
+    at: Position
+    earlier_frames: int
 
 
 class DueCommands:
@@ -59,7 +69,9 @@ class DueCommands:
             timers.append(OneShot(due_ms, 0, due_ms))
         return timers
 
-    def time_out(self, machine: Any, timeouts: Sequence[Timeout], slot: int, *, has_new_terms: bool) -> None:
+    def time_out(
+        self, machine: Any, timeouts: Sequence[Timeout], frame: FramePlace, *, has_new_terms: bool
+    ) -> None:
         """Call this when the machine has taken the time from these timeouts."""
         schedule, steps = self._schedule, self._steps
         if has_new_terms and self._local.retries_with_new_code and schedule.queues(machine).failing.total():
@@ -67,32 +79,32 @@ class DueCommands:
         for name, due_ms in repetitions.logged_cron_times(machine, schedule, timeouts):
             steps.execute(machine, repetitions.set_cron_time, (schedule, name, due_ms))
         has_time = any(timer == CLOCK for timer, _ in timeouts)
-        if not has_time or steps.undone_in.get(BATCH) == slot:
+        if not has_time or steps.undone_in.get(BATCH) == frame.at.slot:
             return
         self._plan_repetitions(machine)
         batch = list(islice(schedule.queues(machine).due(COMMANDS, machine.time_ms), BATCH_CALLS))
         if batch:
-            self._run_batch(machine, batch, slot)
+            self._run_batch(machine, batch, frame)
             self._plan_repetitions(machine)
 
     def _plan_repetitions(self, machine: Any) -> None:
         if repetitions.outdated_methods(machine, self._schedule):
             self._steps.execute(machine, repetitions.plan_repetitions, (self._schedule,))
 
-    def _run_batch(self, machine: Any, batch: list[QueuedCall], slot: int) -> None:
+    def _run_batch(self, machine: Any, batch: list[QueuedCall], frame: FramePlace) -> None:
         """The numbers are those of this module's description."""
         waiting = iter(batch)
-        failures = self._run_until_failure(machine, waiting)  # 1
+        failures = self._run_until_failure(machine, waiting, frame)  # 1
         if not failures:
             return
         rest = list(waiting)
-        failures |= self._try_out(machine, rest)  # 2
-        self._undo_and_move(machine, failures, slot)  # 3
-        failures = self._run_until_failure(machine, iter(rest))
+        failures |= self._try_out(machine, rest, frame)  # 2
+        self._undo_and_move(machine, failures, frame.at.slot)  # 3
+        failures = self._run_until_failure(machine, iter(rest), frame)
         if failures:
-            self._undo_and_move(machine, failures, slot)  # 4
+            self._undo_and_move(machine, failures, frame.at.slot)  # 4
 
-    def _run_until_failure(self, machine: Any, calls: Iterator[QueuedCall]) -> Failures:
+    def _run_until_failure(self, machine: Any, calls: Iterator[QueuedCall], frame: FramePlace) -> Failures:
         """Leaves the changes of the call that has raised."""
         for call in calls:
             queues = self._schedule.queues(machine)
@@ -100,16 +112,16 @@ class DueCommands:
                 args = queues.calls[call.method][call.key]["args"]
                 self._local.observer.note_scheduled_call(call.method, call.key, args)
             try:
-                self._steps.execute(machine, _run_call, (self._schedule, call))
+                self._steps.execute(machine, _run_call, (self._schedule, call, frame))
             except StepFailed as failed:
                 return {call: failed.error}
         return {}
 
-    def _try_out(self, machine: Any, calls: list[QueuedCall]) -> Failures:
+    def _try_out(self, machine: Any, calls: list[QueuedCall], frame: FramePlace) -> Failures:
         failures = {}
         for call in calls:
             try:
-                self._steps.try_out(machine, _run_call, (self._schedule, call))
+                self._steps.try_out(machine, _run_call, (self._schedule, call, frame))
             except StepFailed as failed:
                 failures[call] = failed.error
         return failures
@@ -134,7 +146,9 @@ class DueCommands:
 # ---- the steps -----------------------------------------------------------------------------------------------
 
 
-def _run_call(machine: Any, inputs: StepInputs, schedule: CallSchedule, call: QueuedCall) -> bool:
+def _run_call(
+    machine: Any, inputs: StepInputs, schedule: CallSchedule, call: QueuedCall, frame: FramePlace
+) -> bool:
     """Returns False if an earlier call has cancelled or moved this one."""
     queues = schedule.queues(machine)
     if not queues.has(call):
@@ -142,8 +156,9 @@ def _run_call(machine: Any, inputs: StepInputs, schedule: CallSchedule, call: Qu
     entry = queues.calls[call.method][call.key]
     queues.remove(call.method, call.key)
     function = schedule.methods[call.method].function
+    uuids = _uuids_of_call(inputs, schedule, call, frame)
     try:
-        run_as(code_of_step(machine, inputs), lambda: function(machine, **entry["args"]))
+        run_as((machine, uuids), lambda: function(machine, **entry["args"]))
     except machine.fatal_errors as error:
         vars(error)[RAISED_IN] = call.method
         raise
@@ -152,6 +167,15 @@ def _run_call(machine: Any, inputs: StepInputs, schedule: CallSchedule, call: Qu
             queues.insert(call.method, call.key, entry)
         raise StepFailed(error) from None
     return True
+
+
+def _uuids_of_call(
+    inputs: StepInputs, schedule: CallSchedule, call: QueuedCall, frame: FramePlace
+) -> Iterator[UUID]:
+    """They do not depend on other steps, so a replay that skips a command still finds the outcomes of later tasks."""
+    time_ms, seed, _ = inputs
+    name = encode_values(schedule.classes, {call.method: call.key})
+    yield from uuids_of(seed, b"call %d %s" % (frame.earlier_frames, name), frame.at, time_ms)
 
 
 def _retry_later(

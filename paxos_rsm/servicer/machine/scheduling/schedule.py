@@ -5,11 +5,8 @@ from typing import Any, cast
 from uuid import UUID
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import Position
-from paxos_rsm.servicer.machine.context import uuids_of
 from paxos_rsm.servicer.machine.scheduling.decorators import CallOrder, ScheduledMethod, TaskMethod
 from paxos_rsm.servicer.machine.scheduling.queues import CallEntry, CallQueues, has_begun
-from paxos_rsm.servicer.machine.sources import StepInputs
 from paxos_rsm.servicer.state.declared.classes import StateClasses
 from paxos_rsm.servicer.state.declared.declaration import StateDeclaration
 from paxos_rsm.servicer.state.declared.marked_methods import MarkedMethod
@@ -125,12 +122,6 @@ def copy_order(classes: StateClasses, order: CallOrder) -> CallOrder:
     if key_copy not in calls:
         raise TypeError(BAD_KEY)
     return CallOrder(method, key_copy, entry["args"], at_ms, after_ms)
-
-
-def code_of_step(service: Any, inputs: StepInputs) -> tuple[Any, Iterator[UUID]]:
-    """Gives a step without a caller its IDs. Its time is unique, so they need no position."""
-    time_ms, seed, time_us = inputs
-    return service, uuids_of(seed, b"step %d" % time_us, Position(0, 0), time_ms)
 
 
 def _uuids_of_command(service: object) -> Iterator[UUID]:

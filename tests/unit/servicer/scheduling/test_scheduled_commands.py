@@ -68,6 +68,14 @@ def test_each_call_has_its_own_time_and_random_values(log):
     assert len(set(" ".join(log.seen).split())) == 6
 
 
+def test_a_call_that_runs_twice_at_one_position_gets_other_ids():
+    log = VaultLog(Planner())
+    for _ in range(2):
+        log.do("self.stamp.schedule(key='k')")
+        log.machine.time_out([Timeout(CLOCK, START_MS)], Position(9, 0))
+    assert len({each.split()[-1] for each in log.machine.seen}) == 2
+
+
 def test_one_logged_time_runs_a_batch_and_asks_for_the_next_time(log):
     log.do(f"[self.note.schedule(str(n)) for self in [self] for n in range({BATCH_CALLS + 1})]")
     log.advance(0)

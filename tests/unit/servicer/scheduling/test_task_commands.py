@@ -121,6 +121,24 @@ def test_scheduling_a_begun_task_for_later_adds_a_successor(log, attempt):
     assert (successor.call.attempt, successor.id != attempt.id, log.seen) == (1, True, ["a"])
 
 
+def test_the_ids_of_tasks_survive_a_replay_that_skips_a_command():
+    def ids(is_skipped):
+        log = PlannerLog()
+        log.do(
+            "self.send.schedule('a', 'self.send.schedule(text)'), self.run.schedule('self.send.schedule(\"b\")')"
+        )
+        (attempt,) = log.start()
+        if is_skipped:
+            log.slot += 1
+        else:
+            log.do("self.seen.append('skipped')")
+        log.finish(attempt.run())
+        return [each.id for each in log.start()]
+
+    assert len(ids(is_skipped=True)) == 2
+    assert ids(is_skipped=True) == ids(is_skipped=False)
+
+
 def test_an_undo_keeps_attempts_and_outcomes():
     log = PlannerLog()
     log.do("self.send.schedule('done'), self.send.schedule('running')")
