@@ -97,12 +97,8 @@ class KeptAlive(abc.ABC):
     """Time to live in seconds."""
     CONSEQUENCE: ClassVar[str]
     """What its loss means, as a sentence."""
-    MAY_END_IN_BLOCK: ClassVar[bool] = False
-    """Whether the holder's own commands may end it. Its block then reports every loss except such an early end."""
 
-    def __init__(self, raise_if_lost: bool = True) -> None:
-        self._raise_if_lost = raise_if_lost
-        """Whether the end of its block reports a loss."""
+    def __init__(self) -> None:
         self.lost = LossEvent(self._is_overdue)
         """Set when the lease has expired or may have expired. Not set if its holder revokes it."""
         self._calls_when_lost: list[Callable[[], None]] = []
@@ -128,9 +124,6 @@ class KeptAlive(abc.ABC):
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
-        must_report = self._raise_if_lost and error is None
-        if self._is_overdue():  # a blocked event loop has not noticed
-            self._lose(self._expiry_reason())
         try:
             await self.revoke()
         except ClientError as failed:
@@ -138,13 +131,6 @@ class KeptAlive(abc.ABC):
             if error is None and not isinstance(failed, TRANSIENT):
                 raise
             log.warning("could not revoke lease %x; it will expire: %s", self.id, failed)
-        if must_report and self._why:
-            raise self.loss()
-
-    def _end_block_after_close(self, error: object) -> None:
-        """Replaces ``__aexit__`` if the client is closed, and its event loop is gone."""
-        if self._raise_if_lost and error is None and self._why:
-            raise self.loss()
 
     # ---- for subclasses ------------------------------------------------------------------------------------
 
@@ -238,7 +224,6 @@ class KeptAlive(abc.ABC):
     def forget(self) -> None:
         """Stops renewing the lease, without revoking it."""
         self._over = True
-        self._raise_if_lost = False
         self._stop()
 
     # ---- keep-alives -------------------------------------------------------------------------------------
@@ -319,8 +304,6 @@ class KeptAlive(abc.ABC):
             self._timer = asyncio.get_running_loop().call_later(pause_s, self._keep_alive)
             return
         if ttl_s <= 0:
-            if self.MAY_END_IN_BLOCK:  # it is still alive by the clock, so it has not expired
-                self._raise_if_lost = False
             self._lose("it had ended when its keep-alive came: it was revoked or had expired")
         else:
             self.ttl_s = ttl_s

@@ -475,7 +475,7 @@ async def test_a_swap_of_an_expiring_key_needs_a_choice(kv, value):
 
 @simulated
 async def test_a_lease_that_has_ended_gets_no_key(kv):
-    async with kv.lease(5) as revoked, kv.lease(5, raise_if_lost=False) as lost:
+    async with kv.lease(5) as revoked, kv.lease(5) as lost:
         await revoked.revoke()
         await kv.revoke(lost)
         await lost.lost.wait()

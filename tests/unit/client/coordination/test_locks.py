@@ -341,8 +341,7 @@ async def test_the_end_of_a_block_finds_a_loss_that_no_watch_has_reported(
             if own_error:
                 raise own_error
 
-    shared = kv.lease(60, raise_if_lost=False) if shares_lease else nullcontext()
-    async with stage.client() as other, shared as lease:
+    async with stage.client() as other, kv.lease(60) if shares_lease else nullcontext() as lease:
         with pytest.raises(own_error or LeaseLost):
             await work(lease)
 

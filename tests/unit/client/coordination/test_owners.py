@@ -305,16 +305,15 @@ async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server)
 
 @pytest.mark.slow
 async def test_a_block_that_outlives_its_client_reports_a_loss_and_no_failed_call(server):
-    def work(of_lease, of_lock):
+    def work(raise_if_lost):
         kv = Client(server.endpoint, timeout_s=30)
-        with kv.lease(60, raise_if_lost=of_lease), kv.lock("l", raise_if_lost=of_lock) as lock:
+        with kv.lease(60), kv.lock("l", raise_if_lost=raise_if_lost) as lock:
             kv.close()
             assert lock.lost.is_set()
 
-    await in_thread(work, False, False)
-    for flags in (False, True), (True, False):
-        with pytest.raises(LeaseLost, match="closed"):
-            await in_thread(work, *flags)
+    await in_thread(work, False)
+    with pytest.raises(LeaseLost, match="closed"):
+        await in_thread(work, True)
 
 
 # ---- only the owner ends a hold --------------------------------------------------------------------------
