@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 from math import inf
 
-from paxos_rsm.lab.world.workers import SimulatedWorkers
+from paxos_rsm.lab.world.workers import TIMELY_MAX, SimulatedWorkers
 from paxos_rsm.servicer.machine.service_machine import upgrades_of
 from tests.campaigns.programs.errands_service import (
     CONCURRENCY,
@@ -17,6 +17,8 @@ from tests.campaigns.programs.errands_service import (
     TIMEOUT_S,
     pending_calls,
 )
+
+CALM_SLOW_SHARE = 0.5
 
 
 @dataclass
@@ -238,3 +240,9 @@ class WatchedWorkers(SimulatedWorkers):
             ended(attempt, outcome)
 
         super().run(attempt, end)
+
+    def _draw_duration_s(self, fate, timeout_s):
+        """A rollout can only lose an attempt that is running."""
+        if self._model.is_calm and self._random.random() < CALM_SLOW_SHARE:
+            return TIMELY_MAX * timeout_s
+        return super()._draw_duration_s(fate, timeout_s)

@@ -6,6 +6,7 @@ ONCE = "each scheduled call and each result of a task takes effect once"
 CANCEL = "cancel tells whether it has prevented the call"
 SCHEDULING = "servicer.machine.scheduling"
 RUNNER = "servicer.tasks.runner:TaskRunner"
+TESTS = "tests/unit/servicer/scheduling/test_task_runner.py"
 
 TASKS = (
     Mutant(
@@ -95,7 +96,7 @@ TASKS = (
         new="and False:",
         rule="a rollout repeats no attempt",
         why="the pause keeps an outcome out of the log until its member is restarted",
-        program="errands",
+        tests=(f"{TESTS}::test_a_pause_waits_for_the_running_attempts_and_none_begins",),
     ),
     Mutant(
         name="stop-does-not-wait-for-tasks",
@@ -113,10 +114,7 @@ TASKS = (
         new="if True or",
         rule="a rollout repeats no attempt",
         why="the next leader pauses while the stopping one still runs attempts",
-        tests=(
-            "tests/unit/servicer/scheduling/test_task_runner.py::"
-            "test_a_leader_that_stops_in_a_rollout_logs_its_outcomes_before_another_can_pause",
-        ),
+        tests=(f"{TESTS}::test_a_leader_that_stops_in_a_rollout_logs_its_outcomes_before_another_can_pause",),
     ),
     Mutant(
         name="running-attempts-take-no-place",
