@@ -16,8 +16,8 @@ LAST_ATTEMPT_S = 0.25
 """Minimum seconds left for a resend. With less, the result could come too late, and the outcome would be unknown."""
 PAUSED = "not executed: this call waits until every member runs the new code, or is removed"
 PAUSED_OR_UNDOING = (
-    "not executed: the service has deferred this call until its timeout. Either other calls of its method raise "
-    "exceptions, or an upgrade waits until every member runs the new code. The server log says which"
+    "not executed: the service has deferred this call until its timeout. Either an upgrade waits until every member "
+    "runs the new code, or other calls of its method raise exceptions. The server log says which"
 )
 """A client over the network gets the same result in both cases."""
 

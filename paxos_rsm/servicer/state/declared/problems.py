@@ -3,6 +3,7 @@
 from typing import Self
 
 GUIDE = "(docs/services/state.md)"
+MIGRATION_GUIDE = "(docs/services/change.md#migrate-the-state)"
 QUOTED_CHARS = 60
 """Maximum characters of a key or a name from a state that an error repeats."""
 
