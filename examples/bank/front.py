@@ -2,7 +2,7 @@
 
 With the bank running, in this directory::
 
-    export BANK_SECRET=$(python -c 'import secrets; print(secrets.token_hex())')
+    export BANK_KEY=$(python -c 'import json, secrets; print(json.dumps(dict(kty="oct", k=secrets.token_urlsafe())))')
     python front.py 127.0.0.1:50051
 """
 
@@ -18,7 +18,7 @@ from bank import Bank
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import add_service_to_server
 
-SECRET = os.environ["BANK_SECRET"]
+KEY = jwt.PyJWK.from_json(os.environ["BANK_KEY"])
 SUBJECT = ContextVar("subject")
 
 
@@ -30,7 +30,7 @@ class CheckToken(grpc.aio.ServerInterceptor):
     async def intercept_service(self, continuation, details):
         token = dict(details.invocation_metadata).get("authorization", "").removeprefix("Bearer ")
         try:
-            claims = jwt.decode(token, SECRET, algorithms=["HS256"], options={"require": ["sub", "exp"]})
+            claims = jwt.decode(token, KEY, algorithms=["HS256"], options={"require": ["sub", "exp"]})
         except jwt.InvalidTokenError:
             return grpc.unary_unary_rpc_method_handler(refuse)
         SUBJECT.set(claims["sub"])

@@ -1,5 +1,6 @@
 """Runs examples/bank/front.py, from which docs/reference/services.md quotes, against a member with TLS."""
 
+import json
 import secrets
 import shutil
 import time
@@ -30,16 +31,17 @@ export PAXOS_RSM_CERT=certs/root.crt PAXOS_RSM_KEY=certs/root.key"""
 def test_the_front_checks_tokens_and_keeps_them_out_of_the_log(tmp_path):
     shutil.copytree(ROOT / "examples/bank", tmp_path, dirs_exist_ok=True)
     generate(tmp_path)
-    secret, now = secrets.token_hex(), time.time()
-    valid = jwt.encode({"sub": "the-subject", "exp": now + 3600}, secret)
-    wrong = jwt.encode({"sub": "the-subject", "exp": now + 3600}, secret[::-1])
-    expired = jwt.encode({"sub": "the-subject", "exp": now - 3600}, secret)
+    key, other = ({"kty": "oct", "k": secrets.token_urlsafe()} for _ in range(2))
+    now = time.time()
+    valid = jwt.encode({"sub": "the-subject", "exp": now + 3600}, jwt.PyJWK(key))
+    wrong = jwt.encode({"sub": "the-subject", "exp": now + 3600}, jwt.PyJWK(other))
+    expired = jwt.encode({"sub": "the-subject", "exp": now - 3600}, jwt.PyJWK(key))
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as reader:
         reader.type("paxos-rsm cert 127.0.0.1 --user root")
         member, output = reader.start(reader.here(MEMBER))
         eventually(lambda: "ready to serve" in output.read_text(), "member")
         reader.shell(ADMINISTRATOR)
-        reader.environment["BANK_SECRET"] = secret
+        reader.environment["BANK_KEY"] = json.dumps(key)
         address = reader.here("127.0.0.1:2384")
         _, front_output = reader.start(f"python front.py {address}")
         eventually(lambda: "listening" in front_output.read_text(), "front")
