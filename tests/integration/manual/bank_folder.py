@@ -7,7 +7,7 @@ from tests.manual import BLOCK, ROOT
 from tests.support.protos import generate
 
 PAGES = ("write", "state", "test", "call", "secure", "change", "background-work", "streams")
-APPENDED = re.compile(r"to the end of `(\S+)`:\n\n\Z")
+APPENDED = re.compile(r"(?:to|at) the end of `(\S+)`:\n\n\Z")
 
 
 class Step(NamedTuple):

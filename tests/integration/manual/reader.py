@@ -77,7 +77,7 @@ class Reader(Terminal):
         block = re.sub(r"(?<=kill -9 )\d+", lambda _: self.leader_pid(), self.here(block))
         if not shutil.which("curl"):
             block = re.sub(r"\$ curl .*\n(?:[^$].*\n)*", "", block)
-        shown = [line for line in block.splitlines() if not line.startswith("$ ")]
+        shown = [line for line in block.replace("\\\n", "").splitlines() if not line.startswith("$ ")]
         may_fail = ["set +e"] * any(line.startswith("Error:") for line in shown)
         code, printed = self.run("exec 2>errors", *may_fail, *typed(block))
         errors = (self.folder / "errors").read_text()

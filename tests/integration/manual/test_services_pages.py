@@ -10,7 +10,7 @@ import jwt
 import pytest
 
 from paxos_rsm.testing import PortHolder
-from tests.integration.manual.bank_folder import edit, steps, write_bank
+from tests.integration.manual.bank_folder import edit, steps, text_of, write_bank
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
@@ -21,6 +21,7 @@ pytestmark = pytest.mark.manual
 
 VARYING = re.compile(r"\d\d:\d\d:\d\d|[\d.]+ ms|\d+(?= done)")
 EXAMPLE_FILES = "bank.proto", "bank.py", "provider.py", "test_bank.py"
+STEPS = ROOT / "examples/bank/steps"
 UPLOADS = """\
 import grpc
 import bank_pb2 as pb
@@ -150,29 +151,24 @@ def follow_call(reader):
 def follow_secure(reader):
     """docs/services/secure.md"""
     reader.follow("secure")
-
-    def pay(secret, expiry):
-        token = jwt.encode({"sub": "ann", "exp": expiry}, secret)
-        url = reader.here("http://127.0.0.1:2379/Web/Pay")
-        headers = {"Authorization": f"Bearer {token}"}
-        body = {"source": "ann", "target": "bob", "cents": 1}
-        return httpx.post(url, json=body, headers=headers, trust_env=False, timeout=TIMEOUT_S).status_code
-
-    secret = reader.environment["BANK_SECRET"]
-    assert [pay(secret, 2**33), pay(secret[::-1], 2**33), pay(secret, 1)] == [200, 401, 401]
+    assert (reader.folder / "bank.py").read_text() == (STEPS / "after_secure.py").read_text("utf-8")
 
 
 def follow_change(reader):
     """docs/services/change.md. It also goes back after the first member."""
     reader.environment["PAXOS_RSM_PAUSE_TIMEOUT_MS"] = "600000"
     code = reader.folder / "bank.py"
+    protoc, test, check, back_up = re.findall(r"^\d\. .*: `(.*)`$", text_of("change"), re.MULTILINE)
     reader.follow("change", end="Our bank has a bug")
     eventually(lambda: reader.run("paxos-rsm endpoint health")[0] == 0, "healthy members")
     reader.follow("change", "Our bank has a bug", "## Fix a command")
     first, second, third = reader.members
 
     earlier = code.read_text()
-    reader.follow("change", "## Fix a command", "Now restart the members")
+    reader.follow("change", "## Fix a command", "## The checklist")
+    reader.type(protoc, test)
+    assert "no differences" in reader.type(check)
+    reader.type(back_up)
     later = code.read_text()
     reader.restart(first)
     eventually(lambda: "commands wait" in reader.run("paxos-rsm status")[1], "pause")
@@ -186,9 +182,11 @@ def follow_change(reader):
     assert "commands wait" in reader.run("paxos-rsm status")[1]
     assert '"500"' in reader.type("paxos-rsm call Bank GetAccount name=ann")
     reader.restart(third)
-    reader.follow("change", "Now restart the members", "Then restart the members")
+    reader.follow("change", "## The checklist", "Then back up")
+    reader.type(test, back_up)
     reader.restart(first, second, third)
-    reader.follow("change", "Then restart the members")
+    reader.follow("change", "Then back up")
+    assert code.read_text() == (STEPS / "after_change.py").read_text("utf-8")
     for line in reader.members:
         reader.stop_member(line)
 
@@ -214,7 +212,7 @@ def follow_background_work(reader):
 
 def follow_streams(reader):
     """docs/services/streams.md. It then tries on three members what the page shows with the tester."""
-    reader.follow("streams")
+    reader.follow("streams", end="## Check a token")
     reader.start_cluster("paxos-rsm cluster --machine bank:Bank --fresh")
     _, followed = reader.start("paxos-rsm call Bank Statement name=ann follow=true --caller ann")
     reader.python(UPLOADS)
@@ -222,6 +220,21 @@ def follow_streams(reader):
     assert "unimplemented" in reader.type(reader.here("curl --json {} 127.0.0.1:2379/bank.Bank/BookAll"))
     reader.stop_cluster()
     reader.type("pytest -q test_faults.py -k random")
+
+
+def follow_tokens(reader):
+    """The last section of docs/services/streams.md"""
+    reader.follow("streams", "## Check a token")
+
+    def pay(key, expiry):
+        token = jwt.encode({"sub": "ann", "exp": expiry}, jwt.PyJWK.from_json(key))
+        url = reader.here("http://127.0.0.1:2379/Web/Pay")
+        headers = {"Authorization": f"Bearer {token}"}
+        body = {"source": "ann", "target": "bob", "cents": 1}
+        return httpx.post(url, json=body, headers=headers, trust_env=False, timeout=TIMEOUT_S).status_code
+
+    key = reader.environment["BANK_KEY"]
+    assert [pay(key, 2**33), pay(key.replace("only", "else"), 2**33), pay(key, 1)] == [200, 401, 401]
 
 
 @pytest.mark.timeout(1200)
@@ -235,6 +248,7 @@ def test_from_an_empty_folder_to_the_example(tmp_path):
         follow_change(reader)
         follow_background_work(reader)
         follow_streams(reader)
+        follow_tokens(reader)
     for name in EXAMPLE_FILES:
         assert (tmp_path / name).read_text() == (ROOT / "examples/bank" / name).read_text("utf-8"), name
 
