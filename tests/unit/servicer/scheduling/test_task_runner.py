@@ -177,6 +177,18 @@ async def test_a_stopping_member_logs_the_outcome_and_begins_nothing(size):
         assert len(workers.begun) == 1
 
 
+@pytest.mark.parametrize("size", [1, 3])
+async def test_an_attempt_that_outlasts_a_stop_is_repeated_before_its_timeout(size, caplog):
+    async with cluster(size, shutdown_grace_ms=1000) as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        await workers.reach(1)
+        await members.deploy(0, workers.release())
+        await asyncio.sleep(TIMEOUT_S / 2)
+        _, second = workers.begun
+        assert second.call.error == "Interrupted"
+        assert any("begins" in line and second.call.id in line for line in caplog.messages)
+
+
 async def test_a_pause_waits_for_the_running_attempts_and_none_begins():
     async with cluster() as (members, workers):
         await do(members[0], "self.send.schedule('a'), self.send.schedule('b', after=5)")
