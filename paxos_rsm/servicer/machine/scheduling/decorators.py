@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
-from typing import Any, Generic, NamedTuple, Protocol, Self, TypeAlias, TypeVarTuple, overload
+from typing import Any, Generic, NamedTuple, Never, Protocol, Self, TypeAlias, TypeVarTuple, overload
 
 from paxos_rsm.servicer.state.declared.marked_methods import MarkedMethod
 from paxos_rsm.util.cron import CronTimes
@@ -22,8 +22,13 @@ MILLISECOND = timedelta(milliseconds=1)
 NEVER_MS = (datetime.max.replace(tzinfo=UTC) - EPOCH) // MILLISECOND
 """The latest time of a call, which is the end of the year 9999."""
 EVERY = 'write every=60 for seconds, or every="0 3 * * *" with a time zone such as tz="UTC"'
-IS_MISUSE = "_rsm_is_misuse"
-"""An attribute of the TypeError for wrong arguments of ``schedule``. In a task, no further attempt cures that."""
+NAMED_ARGUMENT = (
+    "self.{}.schedule has no option {}. Pass the method's arguments by position, and then at, after or key"
+)
+UNKNOWN_OPTION = (
+    "@task has no option {}. To repeat a task, schedule it in a method with @scheduled(every=...). To limit its "
+    "retries, check call.attempt"
+)
 
 
 @dataclass(frozen=True)
@@ -90,7 +95,7 @@ class ScheduledMethod(MarkedMethod, Generic[*Ts]):
         if tz is None:
             raise TypeError(f"every={expression!r} must be a cron expression with a time zone: {EVERY}")
         self.cron = CronTimes(expression, tz)
-        self.every = self.cron.text
+        self.every = self.cron.text.removeprefix("0 ")  # the usual five fields, unless it has seconds
 
     def arguments_of(self, args: tuple[Any, ...]) -> dict[str, Any]:
         """Names the arguments of ``schedule``. Raises TypeError."""
@@ -142,7 +147,12 @@ class BoundScheduled(Generic[*Ts]):
         self._method.function(self._service, *args, **named)
 
     def schedule(
-        self, *args: *Ts, at: datetime | None = None, after: Duration = 0, key: Hashable = None
+        self,
+        *args: *Ts,
+        at: datetime | None = None,
+        after: Duration = 0,
+        key: Hashable = None,
+        **named: Never,
     ) -> None:
         """Calls the method with copies of these positional arguments, once ``at`` has come and ``after`` has passed.
 
@@ -156,14 +166,10 @@ class BoundScheduled(Generic[*Ts]):
         :raises TypeError: the arguments do not suit the method, or cannot be saved.
         """
         method = self._method
-        try:
-            at_ms = 0 if at is None else _time_ms(at)
-            order = CallOrder(
-                method.name, key, method.arguments_of(args), at_ms, _duration_ms("after", after)
-            )
-        except TypeError as error:
-            vars(error)[IS_MISUSE] = True
-            raise
+        if named:
+            raise TypeError(NAMED_ARGUMENT.format(method.name, min(named)))
+        at_ms = 0 if at is None else _time_ms(at)
+        order = CallOrder(method.name, key, method.arguments_of(args), at_ms, _duration_ms("after", after))
         self._scheduler.add(self._service, order)
 
     def cancel(self, key: Hashable) -> bool:
@@ -201,7 +207,13 @@ class _TaskMark(Protocol):
     def __call__(self, function: Callable[[Any, TaskCall, *Ts], None], /) -> TaskMethod[*Ts]: ...
 
 
-def task(*, timeout: Duration, backoff: Sequence[Duration] = BACKOFF_S, concurrency: int = 8) -> _TaskMark:
+def task(
+    *_: Never,
+    timeout: Duration,
+    backoff: Sequence[Duration] = BACKOFF_S,
+    concurrency: int = 8,
+    **unknown: Never,
+) -> _TaskMark:
     """Like :func:`scheduled`, for a method that does I/O. It runs in a thread of the leader, until an attempt returns.
 
     Its first parameter is ``call``, a :class:`TaskCall`. Its ``self`` has no state, so it delivers a result by
@@ -210,8 +222,11 @@ def task(*, timeout: Duration, backoff: Sequence[Duration] = BACKOFF_S, concurre
     :param timeout: the seconds after which an attempt counts as failed, even if its member has died. It has no
         default, because the next attempt repeats the work while a slow one may still run.
     :param backoff: the seconds to wait after each failed attempt. The last delay repeats forever.
-    :param concurrency: the maximum number of attempts that one member runs at a time.
+    :param concurrency: the maximum number of attempts that one member runs at a time. One that is past its timeout
+        no longer counts, so give your I/O a shorter timeout.
     """
+    if unknown:
+        raise TypeError(UNKNOWN_OPTION.format(min(unknown)))
     return partial(TaskMethod, timeout=timeout, backoff=backoff, concurrency=concurrency)
 
 

@@ -4,7 +4,7 @@
 
     task(id: str, url: str, urgent?: bool)        a parameter with a default has a question mark
     scheduled() every 60000 ms
-    scheduled() every 0 30 2 * * * Europe/Berlin
+    scheduled() every 30 2 * * * Europe/Berlin
 
 The calls are an attribute of the state, with the method's name. A dump omits it while there are none.
 """

@@ -48,6 +48,8 @@ def traced(function):
         ("@scheduled(every='10m', tz='UTC'); def work(self): ...", "five fields"),
         ("@scheduled(every='0 3 * * *', tz='Mars'); def work(self): ...", "time zone"),
         ("@task(timeout=1); def work(self, text: str): ...", "call"),
+        ("@task; def work(self, call): ...", "timeout"),
+        ("@task(timeout=1, every=60); def work(self, call): ...", "@scheduled"),
         ("@task(timeout=None); def work(self, call): ...", "timeout"),
         ("@task(timeout=1, backoff=5); def work(self, call): ...", "list"),
         ("@task(timeout=1, concurrency=0); def work(self, call): ...", "concurrency"),
@@ -88,6 +90,10 @@ def test_the_format_of_the_shape_and_of_the_calls():
     assert shape["send"] == "task(text: str, expression?: str)"
     assert shape["empty"] == "scheduled(boxes: list[Box])"
     assert shape["tick"] == "scheduled() every 60000 ms"
+    assert (
+        scheduled(every="30 2 * * *", tz="Europe/Berlin")(lambda self: None).every
+        == "30 2 * * * Europe/Berlin"
+    )
     assert dump["state"]["send"]["k"] == {
         "due_ms": 1_700_000_011_000,
         "args": {"text": "a"},

@@ -160,6 +160,8 @@ def test_an_undo_keeps_attempts_and_outcomes():
         ("self.note.schedule(text, key=1)", "key", False),
         ("self.note.cancel(1)", "cancel", False),
         ("self.note.schedule(object())", "cannot be saved", False),
+        ("self.note.schedule(text=text)", "position", False),
+        ("misspelt", "NameError", False),
         ("'result'", "schedule", True),
     ],
 )
