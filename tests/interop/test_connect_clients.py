@@ -280,7 +280,7 @@ def test_an_allowed_page_runs_no_command_at_the_client_port(follower, browser, o
 
 
 def test_the_page_of_the_manual_shows_its_deposit(browser, site, allowed_origin, tmp_path):
-    (script,) = blocks("docs/services/call.md", begin="## A web page")
+    _, script = blocks("docs/services/call.md", begin="## A web page")
     shown = script.text.rpartition("// ")[2].strip()
     page = f'<script type="module">{script.text}document.body.textContent = JSON.stringify(account)</script>'
     options, environment = {"service-cors": allowed_origin}, release(tmp_path / "bank")

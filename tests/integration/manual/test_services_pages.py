@@ -190,10 +190,11 @@ def follow_change(reader):
     for line in reader.members:
         reader.stop_member(line)
 
+    backup = max(reader.folder.glob("backups/*.db"))
     reader.python(
         "from bank import Bank\n"
         "from paxos_rsm.testing import ServiceTester\n"
-        'print(ServiceTester(Bank, backup="before.db").machine.accounts["ann"].history[0].cents)  # 500\n'
+        f'print(ServiceTester(Bank, backup="{backup}").machine.accounts["ann"].history[0].cents)  # 500\n'
     )
 
 
@@ -273,10 +274,11 @@ def test_a_local_cluster_keeps_its_data_through_a_change_of_the_proto(reader):
 
 
 def test_the_service_port_answers_the_request_of_the_web_page(reader):
-    [script] = steps("call", "## A web page")
+    server, script = steps("call", "## A web page")
     origin = "http://localhost:8000"
-    urls = "--listen-client-urls http://127.0.0.1:2379 --listen-service-urls http://127.0.0.1:2382"
-    reader.start_server(f"paxos-rsm server --machine bank:Bank {urls} --service-cors {origin}")
+    assert origin in server.text
+    [line] = typed(server.text)
+    reader.start_server(f"{line} --listen-client-urls http://127.0.0.1:2379")
     [url] = re.findall(r'fetch\("(.*?)"', reader.here(script.text))
     body, headers = {"name": "ann", "cents": 1}, {"Origin": origin}
     response = httpx.post(url, json=body, headers=headers, trust_env=False, timeout=TIMEOUT_S)
