@@ -185,7 +185,7 @@ class Operator:
             config = server._arguments[0]
             server.machine.disk.wipe()
             with closing(backup.open("/backup")) as source:
-                fill, _ = _from_ours(source, "/backup", None)
+                fill, _ = _from_ours(source, "/backup", None, tasks=None)
                 restore_directory(
                     server.machine.disk.files,
                     DATA_DIRECTORY,
