@@ -20,13 +20,19 @@ REPEATED = None
 
 
 def outdated_methods(service: Any, schedule: CallSchedule) -> list[ScheduledMethod[Any]]:
-    """Returns the methods that lack their next call, or have one that was made for another ``every``."""
+    """Returns the methods that lack their next call, or have one that was made for another ``every``.
+
+    A call that is already due first runs, so a new timetable loses no missed run.
+    """
     calls = schedule.queues(service).calls
     outdated = []
     for name, method in schedule.commands.items():
         entry = calls[name].get(REPEATED)
         planned_for = "" if entry is None else entry.get("every", "")
-        if planned_for != method.every:
+        if planned_for == method.every:
+            continue
+        is_missed = entry is not None and entry["due_ms"] <= service.time_ms
+        if not (is_missed and method.every):
             outdated.append(method)
     return outdated
 

@@ -90,3 +90,14 @@ def test_a_changed_timetable_replaces_the_planned_call(options, runs):
     log.advance(3_600_000 - log.time_ms % 3_600_000 - 1)
     log.advance(1)
     assert log.seen == runs
+
+
+@pytest.mark.parametrize(("options", "runs"), [({"every": 3600}, ["15 22:13:20", "15 23:00:00"]), ({}, [])])
+def test_a_missed_run_survives_a_changed_timetable(options, runs):
+    dump = PlannerLog(repeating(every=60)).machine.dump()
+    log = PlannerLog(repeating(**options))
+    for machine in log.machines:
+        machine.load(dump)
+    log.advance(DAY_MS)
+    log.advance(3_600_000 - log.time_ms % 3_600_000)
+    assert log.seen == runs
