@@ -43,10 +43,11 @@ def _most_current(answering: Sequence[pb.ServerOverview]) -> pb.ServerOverview:
 
 
 def _failing(method: pb.PendingCallsOverview) -> pb.Problem:
-    share = f"{method.failing} of {method.total} pending"
+    cause = f" with {method.error}" if method.error else ""
+    text = f"{method.name} keeps failing{cause} ({method.failing} of {method.total} pending)"
     if method.is_task:
-        return _stuck(f"the task {method.name} keeps failing ({share})", FIX_TASK)
-    return _stuck(f"the scheduled command {method.name} keeps failing ({share})", FIX_COMMAND)
+        return _stuck(f"the task {text}", FIX_TASK)
+    return _stuck(f"the scheduled command {text}", FIX_COMMAND)
 
 
 def _stuck(text: str, remedy: str) -> pb.Problem:

@@ -92,7 +92,7 @@ TASKS = (
     Mutant(
         name="pause-does-not-wait-for-tasks",
         at="core.replica.kinds.service_policy:ServicePolicy._lead",
-        old="and self._has_running_tasks():",
+        old="and self._running_tasks():",
         new="and False:",
         rule="a rollout repeats no attempt",
         why="the pause keeps an outcome out of the log until its member is restarted",

@@ -196,7 +196,7 @@ async def test_a_pause_waits_for_the_running_attempts_and_none_begins():
         await members.deploy(2, workers.release(2))
         await asyncio.sleep(6)
         assert (phase(members[0]), len(workers.begun)) == (ServicePhase.SERVING, 1)
-        assert "tasks" in str(members[0].replica.status().obstacle)
+        assert ": send" in str(members[0].replica.status().obstacle)
         workers.end(0)
         await members.reach(ServicePhase.PAUSED, ServicePhase.PAUSED, ServicePhase.PREPARED)
         for index in (1, 0):
