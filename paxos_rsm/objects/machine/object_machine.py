@@ -536,11 +536,6 @@ class ObjectMachine(RunsRounds):
         self._snapshots.restore(chunks)
         self._seen = None
 
-    def resume_events_at(self, position: int) -> None:
-        """Makes the positions of events jump, after a restore or a rescue."""
-        self.stored.journal.events_resume_at = position
-        self.stored.uncopied = None  # the executor needs a new copy
-
     def clear(self) -> None:
         """Resets the state, as if the object had never been created."""
         self.stored.clear()

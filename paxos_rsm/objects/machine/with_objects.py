@@ -87,12 +87,6 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
 
     # ---- commands ------------------------------------------------------------------------------------------
 
-    def jump(self, time_ms: int) -> None:
-        """The positions of events jump with the revision, because watchers may have saved those of lost events."""
-        super().jump(time_ms)
-        for machine in self._existing().values():
-            machine.resume_events_at(self._store.revision)
-
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
         """Applies commands that were logged without a caller and without effects."""
         return self.apply_effects(None, commands, None, at)

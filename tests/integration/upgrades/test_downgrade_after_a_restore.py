@@ -12,13 +12,12 @@ from tests.integration.waiting import eventually, make_leader, same_state
 
 pytestmark = pytest.mark.upgrade
 
-KEEP = 3
-PAPER = f"""
+PAPER = """
 from paxos_rsm import Replicated, command
 from paxos_rsm.objects import Events
 
 class Paper(Replicated):
-    news: Events[str] = Events(keep={KEEP})
+    news: Events[str] = Events()
 
     @command
     def publish(self, text: str) -> int:
@@ -27,7 +26,7 @@ class Paper(Replicated):
 """
 
 
-def test_a_restored_store_goes_back_once_its_gaps_are_removed(new_cluster, older, tmp_path):
+def test_a_restored_store_goes_back_once_its_gap_is_removed(new_cluster, older, tmp_path):
     (tmp_path / "paper.py").write_text(PAPER)
     paper_class = runpy.run_path(str(tmp_path / "paper.py"))["Paper"]
     cluster = new_cluster(objects={"paper": "paper:Paper"})
@@ -46,10 +45,8 @@ def test_a_restored_store_goes_back_once_its_gaps_are_removed(new_cluster, older
 
     with client_at(*cluster.endpoints) as kv:
         paper = kv.object(paper_class, "paper")
-        for _ in range(KEEP):
-            position = paper.publish("after the restore")
-        assert position > 2**32
-        kv.put("written", "2")
+        position = paper.publish("after the restore")
+        assert kv.put("written", "2").revision > 2**32
         printed(cluster, "compaction", str(kv.get("written").mod_revision))
         eventually(lambda: same_state(cluster), "equal states")
         printed(cluster, "snapshot", "take")
