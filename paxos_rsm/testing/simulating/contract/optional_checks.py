@@ -11,7 +11,7 @@ from paxos_rsm.testing.simulating.contract.expiry import (
 )
 from paxos_rsm.testing.simulating.contract.guarded import Guarded, describe_raise
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn
-from paxos_rsm.testing.simulating.contract.pending_calls import schedule_of, scheduled_breach
+from paxos_rsm.testing.simulating.contract.pending_calls import scheduled_breach, wrapped_schedule
 from paxos_rsm.testing.simulating.contract.trial import Trial
 
 CHECKED_INTERFACES = frozenset({"timed", "checked", "observable"})
@@ -42,7 +42,7 @@ class OptionalInterfacesCheck:
         try:
             self._run_commands()
         except Breach as breach:
-            has_calls = schedule_of(self._original.machine) is not None
+            has_calls = wrapped_schedule(self._original.machine) is not None
             if has_calls and breach.check == "a restored machine is another":
                 raise self._explain_difference(breach) from None
             raise

@@ -7,6 +7,7 @@ The attempts of tasks succeed, fail or are lost. None calls the user's method.
 from collections.abc import Sequence
 from random import Random
 
+from paxos_rsm.inspection.pending_calls import schedule_of
 from paxos_rsm.machines.base import RAISED_IN, Position, StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule
@@ -22,19 +23,18 @@ SCHEDULED_ADVICE = (
 )
 
 
-def schedule_of(machine: StateMachine) -> CallSchedule | None:
+def wrapped_schedule(machine: StateMachine) -> CallSchedule | None:
     """Returns None unless the machine is, or wraps, a service with marked methods."""
-    service = interfaces_of(machine).original
-    return parts_of(service).schedule if isinstance(service, ServiceMachine) else None
+    return schedule_of(interfaces_of(machine).original)
 
 
 def is_task_command(machine: StateMachine, command: bytes) -> bool:
-    return schedule_of(machine) is not None and decode_call(command).path in (START_TASKS, FINISH_TASK)
+    return wrapped_schedule(machine) is not None and decode_call(command).path in (START_TASKS, FINISH_TASK)
 
 
 def call_times(machine: StateMachine) -> list[int]:
     """Returns the times of all pending calls."""
-    schedule = schedule_of(machine)
+    schedule = wrapped_schedule(machine)
     if schedule is None:
         return []
     queues = schedule.queues(interfaces_of(machine).original)
@@ -51,7 +51,7 @@ def forget_undos(machine: StateMachine) -> None:
 def attempt_tasks(machines: Sequence[StateMachine], at: Position, rnd: Random) -> None:
     """Begins some due calls of each task, and gives all machines the same outcomes."""
     first, *others = machines
-    schedule = schedule_of(first)
+    schedule = wrapped_schedule(first)
     if schedule is None:
         return
     for method in schedule.tasks.values():
@@ -69,7 +69,7 @@ def attempt_tasks(machines: Sequence[StateMachine], at: Position, rnd: Random) -
 
 def scheduled_breach(machine: StateMachine, error: Exception, at: Position) -> Breach | None:
     """Returns None unless a scheduled command has raised this error."""
-    schedule, name = schedule_of(machine), vars(error).get(RAISED_IN)
+    schedule, name = wrapped_schedule(machine), vars(error).get(RAISED_IN)
     if schedule is None or name not in schedule.commands:
         return None
     return Breach(
