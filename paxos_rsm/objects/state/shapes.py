@@ -411,6 +411,9 @@ class DictShape(CollectionShape):
         for key in value:
             stored = self._value.store(value[key], journal)
             result.content[self._key.store(key, journal)] = stored
+        if journal.is_new_command and len(result.content) < len(value):
+            reason = "two keys would become one; convert each key to the declared type before you use it"
+            raise safe_to_log(TypeError(f"{self._name}: {reason}"))
         return result
 
     def load(self, encoded: Any, journal: Journal) -> Any:

@@ -76,6 +76,7 @@ class Books(Replicated):
         ("order.status = Other.LOW", "Other"),
         ("self.journal.append(Refunded(1))", "Refunded"),
         ("order.tags.add(ID)", "two keys"),
+        ("self.orders = dict(self.orders) | {ID: Order()}", "two keys"),
         ("self.cart = mine = UserList(); mine.append(2)", "changed after"),
     ],
 )
@@ -94,6 +95,7 @@ def test_a_command_fails_with_and_without_a_server(body, word):
         ("self.journal += [OtherPaid(1), {'cents': 2}]", "self.journal == [Paid(1), Paid(2)]"),
         ("self.payment = Refunded(1)", "self.payment == Paid(1)"),
         ("self.sizes.add('Big')", "'BIG' in self.sizes and None not in self.sizes"),
+        ("self.orders = {ID: Order(Status.PAID)}", "order.status is Status.PAID"),
         ("order.tags = [ID, ID]", "order.tags == {str(ID)}"),
         ("new = self.groups['a']; new += self.cart", "self.groups == {'a': [1]}"),
         ("pass", "None not in self.orders and 2**70 not in self.orders and object() not in self.orders"),
