@@ -173,3 +173,23 @@ def test_a_later_write_stays_unless_a_compaction_hides_the_order(server, monkeyp
     monkeypatch.setattr(import_changes, "execute", overtaken)
     assert run(*PRUNE, stdin='{"a/x": 1}').exit_code == 0
     assert values(server) == ({b"a/x": b"1"} if is_compacted else {b"a/x": b"2", b"a/y": b"2"})
+
+
+@pytest.mark.parametrize("change", [Put(b"a/000", b"other"), DeleteRange(b"a/same"), Put(b"a/extra")])
+def test_an_import_in_batches_fails_if_another_client_makes_the_store_differ(server, monkeypatch, change):
+    async def overtaken(*arguments):
+        reply = await execute(*arguments)
+        if b"a/199" in stored(server):
+            server.execute(change)
+        return reply
+
+    execute = import_changes.execute
+    text = json.dumps({f"a/{number:03}": 1 for number in range(200)} | {"a/same": 1})
+    server.execute(Put(b"a/same", b"1"))
+    monkeypatch.setattr(import_changes, "execute", overtaken)
+    result = run(*PRUNE, stdin=text)
+    assert result.exit_code == 1
+    assert f"such as '{change.key.decode()}'" in result.stderr
+    monkeypatch.setattr(import_changes, "execute", execute)
+    assert run(*PRUNE, stdin=text).exit_code == 0
+    assert values(server) == {key.encode(): b"1" for key in json.loads(text)}
