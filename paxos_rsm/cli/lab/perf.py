@@ -82,8 +82,7 @@ def perf(ctx: click.Context, settings: GlobalOptions, name: str, duration_s: flo
       paxos-rsm check perf --load l --duration 10s
       paxos-rsm check perf --load m -w json
 
-    The test writes keys under --prefix and deletes them afterwards, so choose a prefix that holds no other keys. Exit
-    codes: 0 PASS; 1 FAIL.
+    The test writes keys in a new folder under --prefix, and deletes only that folder. Exit codes: 0 PASS; 1 FAIL.
     """
     from paxos_rsm.cli.lab.bench import plan, run_bench
 
