@@ -65,9 +65,19 @@ class Ledger(Replicated):
         self.groups = mine = defaultdict(int)
         mine["lost"] += 1
 
+    @command
+    def merge(self, account: UUID) -> None:
+        self.totals = {str(account): 1, account: 2}
+
 
 def test_a_log_without_effects_replays_as_it_was_written():
     [machine] = begun(as_released(ObjectMachine(Ledger())))
     for _ in range(2):
         call(machine, "book", ID)
     assert (machine.object.totals, machine.object.groups) == ({str(ID): 5}, {})
+
+
+def test_in_a_log_without_effects_the_later_of_two_equal_keys_wins():
+    [machine] = begun(as_released(ObjectMachine(Ledger())))
+    call(machine, "merge", ID)
+    assert machine.object.totals == {str(ID): 2}
