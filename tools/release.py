@@ -23,6 +23,10 @@ def numbers(version: str) -> list[int]:
     return [int(each) for each in version.split(".")]
 
 
+def unreleased_changes(changelog: str) -> str:
+    return f"\n{changelog.partition(UNRELEASED)[2]}".partition("\n## ")[0].strip()
+
+
 def waivers_of(text: str) -> dict[str, str]:
     """Returns the reason for each waived piece."""
     waivers = {}
@@ -72,7 +76,7 @@ def release(version: str, waivers: dict[str, str]) -> None:
         sys.exit(f"name a version above {last}, with three numbers: make release VERSION=X.Y.Z")
     if has_changes():
         sys.exit("there are uncommitted files; commit or remove them first")
-    if not f"\n{changelog.partition(UNRELEASED)[2]}".partition("\n## ")[0].strip():
+    if not unreleased_changes(changelog):
         sys.exit(f"{CHANGELOG} has nothing under {UNRELEASED.strip()}; write down what has changed")
     message = f"Release {version}\n\n{summary_of_checks(waivers)}"
     heading = f"{UNRELEASED}\n## [{version}] - {datetime.now(UTC):%Y-%m-%d}\n"

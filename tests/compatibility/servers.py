@@ -1,22 +1,32 @@
 """Runs the servers whose data a release records."""
 
 import shutil
+import tarfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from paxos_rsm.testing import LocalCluster
-from tests.integration.upgrades.older_clusters import started
+from tests.integration.command_line import restore
+from tests.integration.upgrades.older_clusters import in_utc, started
 
 SMALL = {"log-segment-bytes": 64 << 10}
 
 
 @contextmanager
 def servers(
-    folder: Path, size: int = 1, machine: str | None = None, options: dict[str, int] | None = None
+    folder: Path,
+    size: int = 1,
+    machine: str | None = None,
+    options: dict[str, int] | None = None,
+    backup: Path | None = None,
 ) -> Iterator[LocalCluster]:
     """Runs a cluster, and kills its servers at the end. Keeps their data directories, but not their output."""
-    with LocalCluster(size, directory=folder, machine=machine, options=SMALL | (options or {})) as cluster:
+    cluster = LocalCluster(size, directory=folder, machine=machine, options=SMALL | (options or {}))
+    with closing(in_utc(cluster)):
+        if backup:
+            for server in cluster:
+                restore(cluster, server, backup)
         cluster.start()
         yield cluster
     for server in cluster:
@@ -32,3 +42,8 @@ def continued(source: Path, folder: Path, machine: str) -> Iterator[LocalCluster
     with closing(LocalCluster(1, directory=folder, machine=machine, options=SMALL)) as cluster:
         yield started(cluster)
     cluster["n1"].log_path.unlink()
+
+
+def pack(data: Path, archive: Path) -> None:
+    with tarfile.open(archive, "w:xz") as tar:
+        tar.add(data, ".")

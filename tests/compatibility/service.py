@@ -1,4 +1,4 @@
-"""The replicated gRPC service in each release's ``service.tar.xz``. Its proto and behaviour must never change."""
+"""The replicated gRPC service in each release's ``service.tar.xz``. This file must never change."""
 
 import json
 from importlib import import_module
@@ -27,6 +27,7 @@ messages = import_module("guest_book_pb2")
 
 class GuestBook(ServiceMachine, stubs.GuestBookServicer):
     code_version = 2
+    local_modules = ("tests.integration", "tests.support")
 
     def __init__(self):
         self.names = []

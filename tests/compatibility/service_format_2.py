@@ -1,4 +1,4 @@
-"""The service in each release's ``service-format-2.tar.xz``. Its proto and behaviour must never change.
+"""The service in each release's ``service-format-2.tar.xz``. This file must never change.
 
 It stores what format 2 of the terms added: error details, and the keys of named callers. It also retires a field,
 declares a full stop, and makes IDs.
@@ -32,6 +32,7 @@ Coat = import_module("cloakroom_pb2").Coat
 
 class Cloakroom(ServiceMachine, stubs.CloakroomServicer):
     code_version = oldest_compatible_version = 2
+    local_modules = ("tests.integration", "tests.support")
     retired_names = ("cloakroom.Coat.hook",)
     idempotency_ms = 100 * 365 * 86_400_000
 

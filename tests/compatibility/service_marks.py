@@ -1,4 +1,4 @@
-"""The service in each release's ``service-marks.tar.xz``. Its proto and behaviour must never change.
+"""The service in each release's ``service-marks.tar.xz``. This file must never change.
 
 Its state holds the IDs and times that ``paxos_rsm.logged`` gives to commands and to ``on_deadline``. It runs on three
 members, so its log also has the marks at which they compare their states.
@@ -30,6 +30,8 @@ messages = import_module("carpark_pb2")
 
 
 class CarPark(ServiceMachine, stubs.CarParkServicer):
+    local_modules = ("tests.integration", "tests.support")
+
     def __init__(self):
         self.tickets, self.ends_ms = [], None
 

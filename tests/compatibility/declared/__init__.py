@@ -6,5 +6,5 @@
 ``description.py``                    lists a whole state, without the code that dumps it
 ``record.py``                         writes both archives
 
-Apart from the recorder, these must never change their behaviour. Pin a later addition to the format in a new service.
+Apart from the recorder, no file here may ever change. Pin a later addition to the format in a new service.
 """

@@ -4,7 +4,6 @@ In an archive, ``NAME.txt`` describes a whole state, ``NAME.json`` is its dump, 
 has the data directories of a cluster.
 """
 
-import tarfile
 import tempfile
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from paxos_rsm.lab.local.cluster import LocalServer
 from paxos_rsm.servicer.machine.snapshots import split_snapshot
 from paxos_rsm.testing import LocalCluster
 from tests.compatibility.declared.museum import VERSION_1, VERSION_2, call
-from tests.compatibility.servers import continued, servers
+from tests.compatibility.servers import continued, pack, servers
 from tests.integration.command_line import ask, printed
 from tests.integration.waiting import TIMEOUT_S, eventually, status_now, status_of
 
@@ -97,8 +96,3 @@ def write_state(cluster: LocalCluster, path: Path) -> None:
 
 def write_description(endpoint: str, path: Path) -> None:
     path.with_suffix(".txt").write_text("\n".join(call(endpoint, "Describe")) + "\n")
-
-
-def pack(data: Path, archive: Path) -> None:
-    with tarfile.open(archive, "w:xz") as tar:
-        tar.add(data, ".")

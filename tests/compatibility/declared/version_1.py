@@ -18,6 +18,8 @@ class Guest:
 
 
 class Museum(ServiceMachine, stubs.MuseumServicer):
+    local_modules = ("tests.integration", "tests.support")
+
     scalars: dict[str, list[Any]] = {}
     containers: list[Any] = []
     records: list[exhibits.Record] = []

@@ -31,6 +31,7 @@ def charge_cents(state):
 
 class Museum(ServiceMachine, stubs.MuseumServicer):
     code_version = oldest_compatible_version = 2
+    local_modules = ("tests.integration", "tests.support")
     migrations = {2: charge_cents}
 
     scalars: dict[str, list[Any]] = {}

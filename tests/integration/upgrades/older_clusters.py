@@ -24,6 +24,13 @@ def check_fetches_snapshot(late, *others):
     eventually(lambda: "installed a snapshot" in late.log(), "snapshot from the others")
 
 
+def in_utc(cluster):
+    """The time zone is part of a machine's program, so recorded data needs the same one on every host."""
+    for server in cluster:
+        server.environment |= {"TZ": "UTC"}
+    return cluster
+
+
 def redirected(cluster):
     """Lets servers start as the same members, on other ports."""
     members = (cluster.directory / "initial-cluster").read_text()
@@ -34,7 +41,7 @@ def redirected(cluster):
 
 
 def started(cluster):
-    redirected(cluster).start()
+    in_utc(redirected(cluster)).start()
     return cluster
 
 
@@ -44,5 +51,5 @@ def restored(cluster, backup):
     members = server.flags[server.flags.index("--initial-cluster") + 1]
     arguments = ("--name", "n1", "--data-dir", str(server.data_dir), "--initial-cluster", members)
     printed(cluster, "snapshot", "restore", str(backup), *arguments)
-    cluster.start()
+    in_utc(cluster).start()
     return cluster
