@@ -179,7 +179,9 @@ def grpcio(version: str) -> str:
 def oldest_protobuf() -> Path:
     """Returns a folder for PYTHONPATH with the oldest supported protobuf and its generator. Raises Unavailable."""
     (version,) = re.findall(r"protobuf>=([\d.]+)", " ".join(_requirements()))
-    folder, packages = KEPT / f"protobuf-{version}", (f"protobuf=={version}", f"grpcio-tools=={GRPCIO_OLD}")
+    # In a folder of another name, the library would count as part of a service's code.
+    folder = KEPT / f"protobuf-{version}" / "site-packages"
+    packages = f"protobuf=={version}", f"grpcio-tools=={GRPCIO_OLD}"
     if not folder.exists():
         _run([sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", str(folder), *packages])
     return folder
