@@ -100,7 +100,7 @@ TASKS = (
     ),
     Mutant(
         name="stop-does-not-wait-for-tasks",
-        at=f"{RUNNER}.finish",
+        at=f"{RUNNER}._wait_until_drained",
         old="await self._drained.wait()",
         new="pass",
         rule="a rollout repeats no attempt",
