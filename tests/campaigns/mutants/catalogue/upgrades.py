@@ -1,6 +1,6 @@
 """Bugs in the upgrade of a service: its programs, its pause, and a full stop."""
 
-from tests.campaigns.mutants.mutant import Mutant
+from tests.campaigns.mutants.mutant import Edit, Mutant
 
 PAUSE = "tests/unit/servicer/test_pause.py"
 OLD_ENTRIES = "code executes no entry that is too old for it"
@@ -169,6 +169,13 @@ UPGRADES = (
         at="core.replica.kinds.service_policy:ServicePolicy._lead",
         old="terms.are_too_old and not stays_paused and not has_applied_all",
         new="False",
+        also=(
+            Edit(
+                at="core.replica.kinds.service_policy:ServicePolicy._lead",
+                old="can_begin = stays_paused",
+                new="can_begin = terms.is_paused",
+            ),
+        ),
         rule="some code can execute every log",
         why="new code is blocked by the command, and the earlier code stops at the terms behind it",
         tests=(
