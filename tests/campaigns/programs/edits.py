@@ -97,8 +97,14 @@ class EditOperator(JournalOperator):
         return victim
 
     def _latest_offer(self):
-        node = min((each.replica.node for each in self.members), key=lambda each: each.compacted_through)
-        for slot in range(node.decided_through, node.compacted_through, -1):
+        """Reads all logs, because one member may not have learned the slot yet, and another may have compacted it."""
+        nodes = [each.replica.node for each in self.members]
+        holders = {
+            slot: node
+            for node in nodes
+            for slot in range(node.compacted_through + 1, node.decided_through + 1)
+        }
+        for slot, node in sorted(holders.items(), reverse=True):
             for frame in frames_in(node.entry_at(slot)):
                 for timeout in frame.timeouts:
                     if isinstance(timeout, NewForm) and ServiceTerms.FromString(timeout.form).program:
