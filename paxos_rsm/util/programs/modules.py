@@ -90,7 +90,7 @@ def _ask(finder: Any, name: str, folders: list[str] | None) -> ModuleSpec | None
     spec: ModuleSpec | None
     try:
         spec = finder.find_spec(name, folders)
-    except KeyError:  # a namespace package looks for its parent in sys.modules
+    except (KeyError, ModuleNotFoundError):  # a namespace package looks for its parent in sys.modules
         spec = finder.find_spec(name.rpartition(".")[2], folders)
     return spec
 
