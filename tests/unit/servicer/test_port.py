@@ -248,12 +248,16 @@ async def test_calls_with_large_responses_wait_for_memory_before_they_run(path, 
 
 @pytest.mark.slow
 async def test_ended_calls_are_freed_without_the_garbage_collector(stage):
+    def calls_in_memory():
+        return {each for each in gc.get_objects() if type(each) is ServerCall and each.path in (ADD, GET)}
+
     gc.collect()
+    of_earlier_tests = calls_in_memory()
     gc.disable()
     try:
         await asyncio.gather(call(stage, ADD), call(stage, GET), call(stage, GET, timeout_s=11, cents=1))
         await asyncio.sleep(10)
-        assert not [each for each in gc.get_objects() if type(each) is ServerCall and each.path in (ADD, GET)]
+        assert calls_in_memory() == of_earlier_tests
     finally:
         gc.enable()
 

@@ -84,12 +84,13 @@ def test_only_revoked_clients_lose_their_connections_even_if_they_resumed_a_sess
     async def play():
         async with echo_port(ca) as port:
             connections = []
-            for files in (ca.client("leaver"), ca.client()):
+            for files in (ca.client(), ca.client("leaver")):
                 first = await port.connect(files)
                 connections += [first, await port.connect(files, resuming=first)]
             ca.revoke(ca.client("leaver"))
             await until(lambda: len(port.refused) == 2)
-            assert [await is_served(each) for each in connections] == [False, False, True, True]
+            # The revoked ones come last. With OpenSSL 3.6, a broken pipe also fails the thread's later reads.
+            assert [await is_served(each) for each in connections] == [True, True, False, False]
             assert all("revoked" in why for why in port.refused)
 
     new_loop = pytest.importorskip(loop_module, exc_type=ImportError).new_event_loop
