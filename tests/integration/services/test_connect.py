@@ -274,7 +274,7 @@ async def test_other_calls_go_on_while_a_large_request_is_converted(ports, stuck
 async def test_a_message_that_waits_for_its_turn_is_counted_and_can_time_out(ports, stuck, monkeypatch):
     body, pool = {"shortName": "x" * 300_000}, ports.server._services.ports.grpc.calls.budget.requests
     before = pool.size_bytes
-    # The timeout must outlast the upload, because httpx cannot take an earlier response over HTTP/2.
+    # The timeout must outlast the upload. Over HTTP/2, httpx fails if the response comes while it still sends.
     response = await ports.service.post(SEND, json=body, headers={"connect-timeout-ms": "3000"})
     assert (response.status_code, "not executed" in response.text) == (504, True)
     assert pool.size_bytes == before

@@ -89,7 +89,7 @@ def test_only_revoked_clients_lose_their_connections_even_if_they_resumed_a_sess
                 connections += [first, await port.connect(files, resuming=first)]
             ca.revoke(ca.client("leaver"))
             await until(lambda: len(port.refused) == 2)
-            # The revoked ones come last. With OpenSSL 3.6, a broken pipe also fails the thread's later reads.
+            # Revoked clients come last: with OpenSSL 3.6, one broken pipe makes reads of other sockets fail too.
             assert [await is_served(each) for each in connections] == [True, True, False, False]
             assert all("revoked" in why for why in port.refused)
 
