@@ -5,6 +5,7 @@ import itertools
 import os
 import subprocess
 import sys
+from random import Random
 
 import pytest
 
@@ -16,15 +17,23 @@ from tests.integration.waiting import eventually, make_leader, same_state
 from tests.unit.objects.recursion import CALLS, CAUGHT, DEEP_COMMANDS, Recursive
 
 COUNTER = itertools.count()
+GENERATOR = Random()
 
 
 class Surroundings(Replicated):
+    GENERATOR = Random()
+
+    @command
+    def draw(self) -> list[float]:
+        return [GENERATOR.random(), self.GENERATOR.random()]
+
     @command
     def count(self) -> int:
         return next(COUNTER)
 
     @command
-    def crash(self) -> None:
+    def crash(self, _attempt: int = 0) -> None:
+        """A call fails at once if an identical one has crashed, so each needs its own argument."""
         os._exit(3)
 
     @command
@@ -77,6 +86,15 @@ def test_a_global_counter_repeats_in_the_next_child_process(servers):
     with pytest.raises(CommandFailed, match="exit code"):
         surroundings.crash()
     assert surroundings.count() == 0
+
+
+def test_a_global_random_draws_new_values_in_the_next_child_process(servers):
+    surroundings, drawn = proxy(servers, Surroundings), []
+    for _ in range(2):
+        drawn += surroundings.draw()
+        with pytest.raises(CommandFailed, match="exit code"):
+            surroundings.crash(len(drawn))
+    assert len(set(drawn)) == 4
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
