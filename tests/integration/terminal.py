@@ -21,6 +21,8 @@ class Terminal:
         }
         self.environment = inherited | {
             "HOME": str(folder / "home"),
+            # Otherwise an inner pytest deletes the folders of earlier runs, which can take minutes.
+            "PYTEST_DEBUG_TEMPROOT": str(folder),
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             **{f"PAXOS_RSM_{name.upper()}": text for name, text in settings.items()},
         }
