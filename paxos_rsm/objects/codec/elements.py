@@ -18,6 +18,7 @@ from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.json_places import Hidden, JsonPlace, WrongJson, json_in
 from paxos_rsm.objects.codec.node import PACK, UNPACK, TypeNode, Writing, WrongValue, are_all, tag_of
 from paxos_rsm.objects.codec.records import RecordNode
+from paxos_rsm.objects.codec.subclasses import lost_behaviour
 from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 
 ELEMENT_CLASSES: Mapping[Any, tuple[type, ...]] = {
@@ -59,6 +60,12 @@ def _check_distinct(node: TypeNode, keys: Iterable[Any], contents: list[Any], wr
         raise WrongValue(f"two keys would become one; convert each key to `{node.text()}` before you use it")
 
 
+def _check_behaviour(value: Any, writing: Writing) -> None:
+    """Raises WrongValue if a command stores a record with a collection that would then work differently."""
+    if writing.keeps_meaning and writing.seen is not None and (problem := lost_behaviour(value)):
+        raise WrongValue(problem)
+
+
 def _has_elements(value: Any) -> bool:
     return isinstance(value, Collection) and not isinstance(value, str | bytes | bytearray | Mapping)
 
@@ -81,6 +88,7 @@ class ElementsNode(TypeNode):
         if (cls := value.__class__) not in self.classes:
             if not _has_elements(value):
                 raise self.unexpected(value)
+            _check_behaviour(value, writing)
             cls = next((each for each in self.classes if isinstance(value, each)), self.classes[0])
         if writing.seen is not None and not isinstance(value, tuple | frozenset):
             writing.claim(value)
@@ -198,7 +206,10 @@ class DictNode(TypeNode):
             value = {name: getattr(value, name) for name in fields_of(value)}
         writing.claim(value)
         key, item = self.parts.values()
-        kind = "dict" if value.__class__ is dict else _kind_of(value)
+        kind = "dict"
+        if value.__class__ is not dict:
+            _check_behaviour(value, writing)
+            kind = _kind_of(value)
         defaults = (
             self._defaults(getattr(value, "default_factory", None), writing) if kind == "defaultdict" else []
         )

@@ -26,6 +26,7 @@ def object_to_lost_changes(replicated: Any) -> None:
     """Records an objection for each way in which a change of a new object would be lost."""
     definition = definition_of(type(replicated))
     definition.object_to(*_lost_in_constructor(replicated))
+    definition.object_to(*_lost_in_initial_records(replicated))
     definition.object_to(*_users_of_dict(definition.cls))
     definition.object_to(*_unstored_attributes(replicated))
 
@@ -56,6 +57,15 @@ def _lost_in_constructor(replicated: Any) -> Iterator[str]:
     if vars(replicated)["_journal"].has_unclear_operator:
         problem = f"{type(replicated).__name__}.__init__ has a stored collection on the right of an operator such as +="
         yield f"{problem}, which would not change the left one in place. Write list(self.items) or set(self.tags)"
+
+
+def _lost_in_initial_records(replicated: Any) -> Iterator[str]:
+    """Yields a message for each initial record that a command could not store without changing its meaning."""
+    for cell in list(vars(replicated)["_journal"].loans):
+        try:
+            cell.encoded({}, keeps_meaning=True)
+        except TypeError as error:
+            yield str(error)
 
 
 def _users_of_dict(cls: type) -> Iterator[str]:

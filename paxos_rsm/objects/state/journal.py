@@ -176,6 +176,11 @@ class Journal:
         return self.notes is not None or (self.nested > 0 and not self.is_locked)
 
     @property
+    def is_in_constructor(self) -> bool:
+        """Whether the object is getting its initial values: no server has taken it over, and no command is running."""
+        return not self.is_locked and not self.nested and self.definition is not None
+
+    @property
     def has_exact_operators(self) -> bool:
         """Whether ``own += self.items`` must change ``own`` in place or fail, instead of creating a new collection.
 

@@ -94,11 +94,14 @@ class Cell(StateNode):
 
     __deepcopy__ = decoded  # for `LikeDefaultDict.default_factory`
 
-    def encoded(self, seen: dict[int, Any]) -> msgspec.Raw:
-        """Encodes the lent record. Raises TypeError if it cannot be stored, or shares a mutable part with ``seen``."""
+    def encoded(self, seen: dict[int, Any], *, keeps_meaning: bool = False) -> msgspec.Raw:
+        """Encodes the lent record. Raises TypeError if it cannot be stored, or shares a mutable part with ``seen``.
+
+        ``keeps_meaning`` applies the checks of a new command even if none is running.
+        """
         record = self._journal.loans[self]
         try:
-            data = self._codec.encode(record, seen, self._journal.is_new_command)
+            data = self._codec.encode(record, seen, keeps_meaning or self._journal.is_new_command)
             if len(data) > NESTING_MAX:
                 check_nesting(data)
         except (AttributeError, ValueError, OverflowError) as error:

@@ -30,6 +30,7 @@ from paxos_rsm.objects.codec.node import (
 )
 from paxos_rsm.objects.codec.records import RecordNode
 from paxos_rsm.objects.codec.scalars import NATIVE, ScalarNode
+from paxos_rsm.objects.codec.subclasses import lost_behaviour
 from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 from paxos_rsm.objects.state.containers import (
     Tracked,
@@ -202,7 +203,7 @@ class _Value(Shape):
         This is allowed only for an object's initial values, and is reported as a mistake in the class. In a command, it
         raises ``error``, the original failure.
         """
-        if journal.is_locked or journal.nested or journal.definition is None:
+        if not journal.is_in_constructor:
             raise error
         data = PACK(self._node.dump(value, Writing(takes_subclasses=True)))
         journal.definition.object_to(f"{self._name}: {error.safe_reason}")
@@ -306,9 +307,18 @@ class CollectionShape(Shape):
                 raise safe_to_log(TypeError(f"{self._name}: expected a dict, got {type(value).__name__}"))
         elif isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
             raise safe_to_log(TypeError(f"{self._name}: expected elements, got {type(value).__name__}"))
+        self._check_behaviour(value, journal)
         journal.note_stored(self._name, value, self._kind)
         note_copy(self._name, value, result := self._copy(value, journal), journal)
         return result
+
+    def _check_behaviour(self, value: Any, journal: Journal) -> None:
+        """Refuses a collection that would work differently once it is stored. Old logs replay as they were written."""
+        if problem := lost_behaviour(value):
+            if journal.is_new_command:
+                raise safe_to_log(TypeError(f"{self._name}: {problem}"))
+            if journal.is_in_constructor:
+                journal.definition.object_to(f"{self._name}: {problem}")
 
     @abstractmethod
     def _copy(self, value: Any, journal: Journal) -> Any:

@@ -55,6 +55,11 @@ def test_the_first_edition_converts_nothing():
         call(machine, "count")
 
 
+class Zeros(dict):
+    def __missing__(self, key):
+        return 0
+
+
 class Ledger(Replicated):
     totals: dict[str, int]
     groups: dict[str, int]
@@ -69,6 +74,10 @@ class Ledger(Replicated):
     def merge(self, account: UUID) -> None:
         self.totals = {str(account): 1, account: 2}
 
+    @command
+    def reset(self) -> None:
+        self.totals = Zeros(ann=1)
+
 
 def test_a_log_without_effects_replays_as_it_was_written():
     [machine] = begun(as_released(ObjectMachine(Ledger())))
@@ -81,3 +90,9 @@ def test_in_a_log_without_effects_the_later_of_two_equal_keys_wins():
     [machine] = begun(as_released(ObjectMachine(Ledger())))
     call(machine, "merge", ID)
     assert machine.object.totals == {str(ID): 2}
+
+
+def test_a_log_without_effects_stores_the_items_of_a_subclass():
+    [machine] = begun(as_released(ObjectMachine(Ledger())))
+    call(machine, "reset")
+    assert machine.object.totals == {"ann": 1}
