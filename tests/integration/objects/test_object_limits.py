@@ -18,6 +18,7 @@ from tests.unit.objects.recursion import CALLS, CAUGHT, DEEP_COMMANDS, Recursive
 
 COUNTER = itertools.count()
 GENERATOR = Random()
+HELPERS = {"ids": Random().random}
 
 
 class Surroundings(Replicated):
@@ -25,7 +26,7 @@ class Surroundings(Replicated):
 
     @command
     def draw(self) -> list[float]:
-        return [GENERATOR.random(), self.GENERATOR.random()]
+        return [GENERATOR.random(), self.GENERATOR.random(), HELPERS["ids"]()]
 
     @command
     def count(self) -> int:
@@ -94,7 +95,7 @@ def test_a_global_random_draws_new_values_in_the_next_child_process(servers):
         drawn += surroundings.draw()
         with pytest.raises(CommandFailed, match="exit code"):
             surroundings.crash(len(drawn))
-    assert len(set(drawn)) == 4
+    assert len(set(drawn)) == 6
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
