@@ -18,7 +18,6 @@ from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.json_places import Hidden, JsonPlace, WrongJson, json_in
 from paxos_rsm.objects.codec.node import PACK, UNPACK, TypeNode, Writing, WrongValue, are_all, tag_of
 from paxos_rsm.objects.codec.records import RecordNode
-from paxos_rsm.objects.codec.subclasses import lost_behaviour
 from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 
 ELEMENT_CLASSES: Mapping[Any, tuple[type, ...]] = {
@@ -60,12 +59,6 @@ def _check_distinct(node: TypeNode, keys: Iterable[Any], contents: list[Any], wr
         raise WrongValue(f"two keys would become one; convert each key to `{node.text()}` before you use it")
 
 
-def _check_behaviour(value: Any, writing: Writing) -> None:
-    """Raises WrongValue if a command stores a record with a collection that would then work differently."""
-    if writing.keeps_meaning and writing.seen is not None and (problem := lost_behaviour(value)):
-        raise WrongValue(problem)
-
-
 def _has_elements(value: Any) -> bool:
     return isinstance(value, Collection) and not isinstance(value, str | bytes | bytearray | Mapping)
 
@@ -88,7 +81,7 @@ class ElementsNode(TypeNode):
         if (cls := value.__class__) not in self.classes:
             if not _has_elements(value):
                 raise self.unexpected(value)
-            _check_behaviour(value, writing)
+            writing.check_behaviour(value)
             cls = next((each for each in self.classes if isinstance(value, each)), self.classes[0])
         if writing.seen is not None and not isinstance(value, tuple | frozenset):
             writing.claim(value)
@@ -208,7 +201,7 @@ class DictNode(TypeNode):
         key, item = self.parts.values()
         kind = "dict"
         if value.__class__ is not dict:
-            _check_behaviour(value, writing)
+            writing.check_behaviour(value)
             kind = _kind_of(value)
         defaults = (
             self._defaults(getattr(value, "default_factory", None), writing) if kind == "defaultdict" else []
@@ -241,10 +234,14 @@ class DictNode(TypeNode):
             return []
         inner = replace(writing, seen=None, factories=writing.factories + 1)
         if inner.factories <= FACTORIES_MAX:
-            with suppress(TypeError):
-                first, second = (self.parts["value"].dump(factory(), inner) for _ in range(2))
-                if PACK(first) == PACK(second):
-                    return [first]
+            try:
+                first = self.parts["value"].dump(default := factory(), inner)
+                is_constant = PACK(first) == PACK(self.parts["value"].dump(factory(), inner))
+            except TypeError:
+                is_constant = False
+            if is_constant:
+                writing.check_behaviour(default)
+                return [first]
         if writing.is_call and not writing.factories:
             return []
         raise WrongValue("a defaultdict in the state needs a constant default of the declared type")

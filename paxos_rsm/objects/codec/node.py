@@ -14,6 +14,7 @@ import msgspec
 
 from paxos_rsm.objects.codec.json_places import JsonPlace, WrongJson, explained, json_in
 from paxos_rsm.objects.codec.models import ANNOTATED
+from paxos_rsm.objects.codec.subclasses import lost_behaviour
 
 PACK = msgspec.msgpack.Encoder().encode
 UNPACK = msgspec.msgpack.Decoder().decode
@@ -73,6 +74,11 @@ class Writing(msgspec.Struct):
     def keeps_fields(self) -> bool:
         """Whether to refuse a key that a record does not declare. Results and the values of old logs only drop it."""
         return self.is_argument or (self.keeps_meaning and not self.is_call)
+
+    def check_behaviour(self, collection: Any) -> None:
+        """Raises WrongValue if a command stores a record with a collection that would then work differently."""
+        if self.keeps_meaning and self.seen is not None and (problem := lost_behaviour(collection)):
+            raise WrongValue(problem)
 
     def claim(self, value: Any) -> None:
         """Records a mutable value in ``seen``, if that is enabled. Raises WrongValue if it is already there.

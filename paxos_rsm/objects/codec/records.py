@@ -714,6 +714,7 @@ class TypedDictNode(RecordNode):
         """
         if not isinstance(value, Mapping):
             raise self.unexpected(value)
+        writing.check_behaviour(value)
         writing.claim(value)
         content: dict[Any, Any] = {CLASS_NAME: self.name} if writing.is_call else {}
         for key, each in value.items():

@@ -1,12 +1,9 @@
 """Finds collections whose class changes how they work. The state keeps only their items, so that would be lost."""
 
 import sys
-from collections import UserList, defaultdict, deque
-from collections.abc import MutableMapping
+from collections.abc import Mapping, MutableSequence, MutableSet
 from functools import lru_cache
-from typing import Any
 
-COLLECTIONS = (MutableMapping, list, set, deque, UserList)
 ITEM_METHODS = (
     *("__getitem__", "__setitem__", "__delitem__", "__missing__", "__contains__", "__iter__"),
     *(
@@ -24,19 +21,19 @@ ITEM_METHODS = (
     ),
 )
 """The methods that a plain collection would silently replace. Calling an additional one raises AttributeError."""
-KNOWN_PACKAGES = sys.stdlib_module_names | {"paxos_rsm"}
+KNOWN_PACKAGES = sys.stdlib_module_names | {"paxos_rsm", "google"}
+"""Their collections, such as protobuf's repeated fields, may be stored as plain ones."""
 
 
-def lost_behaviour(collection: Any) -> str:
+def lost_behaviour(value: object) -> str:
     """Returns why a collection would work differently once it is stored, or an empty string."""
-    if isinstance(collection, defaultdict) and isinstance(factory := collection.default_factory, type):
-        return _lost_by(type(collection)) or _lost_by(factory)
-    return _lost_by(type(collection))
+    cls: type = type(value)
+    return _lost_by(cls)
 
 
 @lru_cache
 def _lost_by(cls: type) -> str:
-    if not issubclass(cls, COLLECTIONS):
+    if not issubclass(cls, Mapping | MutableSequence | MutableSet):
         return ""
     for base in cls.__mro__:
         methods = [name for name in ITEM_METHODS if name in vars(base)]

@@ -12,6 +12,7 @@ from typing import Any
 from paxos_rsm.objects.codec.instances import attributes_in, is_frozen
 from paxos_rsm.objects.codec.records import RecordNode
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.state.locations import Locator
 from paxos_rsm.objects.state.moves import check_copies
 from paxos_rsm.objects.state.source_code import functions_in, with_inner
 
@@ -61,7 +62,9 @@ def _lost_in_constructor(replicated: Any) -> Iterator[str]:
 
 def _lost_in_initial_records(replicated: Any) -> Iterator[str]:
     """Yields a message for each initial record that a command could not store without changing its meaning."""
-    for cell in list(vars(replicated)["_journal"].loans):
+    state = vars(replicated)
+    locator = Locator(state, definition_of(type(replicated)).shapes)
+    for cell in list(filter(locator.path, state["_journal"].loans)):  # the constructor may have replaced some
         try:
             cell.encoded({}, keeps_meaning=True)
         except TypeError as error:

@@ -352,15 +352,15 @@ class DictShape(CollectionShape):
         if kind is collections.defaultdict:
             with suppress(NotAgreed):
                 factory = partial(value.load, (), Journal()) if value.is_collection else value_class
-                self._declared = self._defaultdict_variant(factory)
+                self._declared = self._defaultdict_variant(factory, Journal())
 
-    def _variant_of(self, value: Any, _journal: Journal) -> Variant | None:
+    def _variant_of(self, value: Any, journal: Journal) -> Variant | None:
         """Returns the variant for a dict that is being stored. A plain dict gets the declared variant."""
         if type(value) is not dict:
             if isinstance(value, TrackedDict):
                 return self._variant_like(value) or self._declared
             if isinstance(value, collections.defaultdict):
-                return self._defaultdict_variant(value.default_factory)
+                return self._defaultdict_variant(value.default_factory, journal)
             for name, kind in DICTS.items():
                 if isinstance(value, kind.PLAIN):
                     return Variant(name)
@@ -380,22 +380,25 @@ class DictShape(CollectionShape):
         default = self._value.adopt(old.read(variant.default, scratch), old, scratch)
         return Variant(variant.kind, default=tuple(self._value.parts(default)))
 
-    def _defaultdict_variant(self, factory: Any) -> Variant:
+    def _defaultdict_variant(self, factory: Any, journal: Journal) -> Variant:
         """Returns the variant that describes a defaultdict with this ``factory``.
 
         A snapshot cannot contain a function, so the variant has the factory's encoded result, or no default if that
         result is not constant. If the factory is the values' mutable record class, ``default=()`` stands for it.
         """
-        if is_constant(factory):
-            with suppress(TypeError, ValueError):  # it needs arguments, or its result could never be stored
-                shape = self._value
-                first = shape.parts(shape.store(factory(), Journal()))
-                second = shape.parts(shape.store(factory(), Journal()))
-                if factory is self._record_class and self.has_records:  # its fields may differ each time
-                    return Variant("defaultdict", default=())
-                if first == second:
-                    return Variant("defaultdict", default=tuple(first))
-        return Variant("defaultdict")
+        if not is_constant(factory):
+            return Variant("defaultdict")
+        shape = self._value
+        try:
+            first = shape.parts(shape.store(default := factory(), Journal()))
+            second = shape.parts(shape.store(factory(), Journal()))
+        except (TypeError, ValueError):  # it needs arguments, or its result could never be stored
+            return Variant("defaultdict")
+        if shape.is_collection:
+            self._check_behaviour(default, journal)
+        if factory is self._record_class and self.has_records:  # its fields may differ each time
+            return Variant("defaultdict", default=())
+        return Variant("defaultdict", default=tuple(first) if first == second else None)
 
     def _empty(self, variant: Variant | None, journal: Journal) -> Any:
         """Returns an empty tracked dict of the class that the variant requires."""

@@ -1,11 +1,13 @@
 """The state keeps only the items of a collection, so it refuses a class that changes how they are read or written."""
 
 from collections import ChainMap, OrderedDict, UserDict, defaultdict, deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypedDict
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects import Replicated, command
@@ -25,6 +27,17 @@ class Headers(Lower): ...
 class Zeros(UserDict):
     def __missing__(self, key):
         return 0
+
+
+class Folded(Mapping):
+    def __getitem__(self, key):
+        return {"a": 1}[key.lower()]
+
+    def __iter__(self):
+        return iter("a")
+
+    def __len__(self):
+        return 1
 
 
 class Sorted(list):
@@ -51,6 +64,11 @@ class Summed(dict):
 class Page:
     headers: dict[str, int] = field(default_factory=dict)
     sizes: list[int] = field(default_factory=list)
+    groups: dict[str, dict[str, int]] = field(default_factory=dict)
+
+
+class Fields(TypedDict):
+    a: int
 
 
 class Site(Replicated):
@@ -60,6 +78,7 @@ class Site(Replicated):
     tags: set[str]
     ring: deque[int]
     pages: list[Page]
+    fields: list[Fields]
     maybe: dict[str, int] | None = None
     anything: Any = None
 
@@ -81,6 +100,10 @@ REFUSED = {
     "deque": lambda site: setattr(site, "ring", Ring()),
     "nested": lambda site: site.groups.setdefault("a", Lower()),
     "factory": lambda site: setattr(site, "groups", defaultdict(Lower)),
+    "function as factory": lambda site: setattr(site, "groups", defaultdict(lambda: Lower(a=1))),
+    "factory in a record": lambda site: site.pages.append(Page(groups=defaultdict(Lower))),
+    "read-only mapping": lambda site: setattr(site, "counts", Folded()),
+    "typed dict": lambda site: site.fields.append(Lower(a=1)),
     "dict in a record": lambda site: site.pages.append(Page(headers=Lower())),
     "list in a record": lambda site: site.pages.append(Page(sizes=Sorted())),
     "union": lambda site: setattr(site, "maybe", Lower()),
@@ -111,6 +134,12 @@ def test_other_collections_are_stored(name):
     assert machine.object.counts == {"a": 1}
 
 
+def test_a_repeated_field_is_stored_as_a_list(caplog):
+    site = Site()
+    site.sizes = FileDescriptorProto(public_dependency=[2, 1]).public_dependency
+    assert (site.sizes, caplog.messages) == ([2, 1], [])
+
+
 def test_a_result_is_sent_with_the_types_of_its_items():
     [machine] = begun(ObjectMachine(Site()))
     assert call(machine, "echo") == {"price": Decimal(1)}
@@ -133,3 +162,11 @@ class InRecord(Replicated):
 def test_a_server_objects_to_such_an_initial_value(cls):
     [objection] = load_store({"site": cls}).objects["site"].objections
     assert "no longer apply" in objection
+
+
+def test_a_record_that_the_constructor_replaces_does_not_count():
+    class Replacing(InRecord):
+        def __init__(self):
+            self.page = Page()
+
+    assert not load_store({"site": Replacing}).objects["site"].objections
