@@ -19,7 +19,7 @@ import re
 import time
 from collections.abc import Iterable
 
-RELEASE = "0.12.0"
+RELEASE = "0.13.0"
 """The last release. `make release` changes it."""
 
 ARCHIVED = "$Format:%ct %H %D$"
