@@ -235,8 +235,10 @@ class DictNode(TypeNode):
         inner = replace(writing, seen=None, factories=writing.factories + 1)
         if inner.factories <= FACTORIES_MAX:
             try:
-                first = self.parts["value"].dump(default := factory(), inner)
-                is_constant = PACK(first) == PACK(self.parts["value"].dump(factory(), inner))
+                default = factory()
+                first = self.parts["value"].dump(default, inner)
+                second = self.parts["value"].dump(factory(), inner)
+                is_constant = PACK(first) == PACK(second)
             except TypeError:
                 is_constant = False
             if is_constant:

@@ -76,7 +76,7 @@ class Writing(msgspec.Struct):
         return self.is_argument or (self.keeps_meaning and not self.is_call)
 
     def check_behaviour(self, collection: Any) -> None:
-        """Raises WrongValue if a command stores a record with a collection that would then work differently."""
+        """Raises WrongValue if a record that a command stores has a collection with custom item methods."""
         if self.keeps_meaning and self.seen is not None and (problem := lost_behaviour(collection)):
             raise WrongValue(problem)
 

@@ -1,4 +1,7 @@
-"""Finds collections whose class changes how they work. The state keeps only their items, so that would be lost."""
+"""Finds collections with custom methods for reading or writing items, such as a dict that ignores case.
+
+The state stores only the items, so those methods would no longer run.
+"""
 
 import sys
 from collections.abc import Mapping, MutableSequence, MutableSet
@@ -20,9 +23,9 @@ ITEM_METHODS = (
         "discard",
     ),
 )
-"""The methods that a plain collection would silently replace. Calling an additional one raises AttributeError."""
+"""The methods whose override would be ignored without an error. A lost extra method raises AttributeError."""
 KNOWN_PACKAGES = sys.stdlib_module_names | {"paxos_rsm", "google"}
-"""Their collections, such as protobuf's repeated fields, may be stored as plain ones."""
+"""Packages whose collections are always accepted. ``google`` stands for protobuf's maps and repeated fields."""
 
 
 def lost_behaviour(value: object) -> str:

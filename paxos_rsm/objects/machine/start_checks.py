@@ -61,7 +61,7 @@ def _lost_in_constructor(replicated: Any) -> Iterator[str]:
 
 
 def _lost_in_initial_records(replicated: Any) -> Iterator[str]:
-    """Yields a message for each initial record that a command could not store without changing its meaning."""
+    """Yields a message for each record in the initial state that would lose data or behaviour when it is stored."""
     state = vars(replicated)
     locator = Locator(state, definition_of(type(replicated)).shapes)
     for cell in list(filter(locator.path, state["_journal"].loans)):  # the constructor may have replaced some

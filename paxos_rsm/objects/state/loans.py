@@ -97,7 +97,7 @@ class Cell(StateNode):
     def encoded(self, seen: dict[int, Any], *, keeps_meaning: bool = False) -> msgspec.Raw:
         """Encodes the lent record. Raises TypeError if it cannot be stored, or shares a mutable part with ``seen``.
 
-        ``keeps_meaning`` applies the checks of a new command even if none is running.
+        A new command also refuses lossy conversions. ``keeps_meaning`` turns that on outside a command.
         """
         record = self._journal.loans[self]
         try:

@@ -390,7 +390,8 @@ class DictShape(CollectionShape):
             return Variant("defaultdict")
         shape = self._value
         try:
-            first = shape.parts(shape.store(default := factory(), Journal()))
+            default = factory()
+            first = shape.parts(shape.store(default, Journal()))
             second = shape.parts(shape.store(factory(), Journal()))
         except (TypeError, ValueError):  # it needs arguments, or its result could never be stored
             return Variant("defaultdict")

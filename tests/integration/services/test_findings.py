@@ -65,9 +65,7 @@ def lines_in(output):
 
 
 @pytest.fixture
-def reader(tmp_path, monkeypatch):
-    # Otherwise the inner pytest deletes the folders of earlier runs, which can take minutes.
-    monkeypatch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path))
+def reader(tmp_path):
     (tmp_path / "stamps.py").write_text(MACHINE)
     (tmp_path / "test_stamps.py").write_text(TESTS)
     with PortHolder() as holder, closing(Reader(tmp_path, holder.take_row(6)[0])) as each:
