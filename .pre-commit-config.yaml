@@ -26,7 +26,7 @@ repos:
         name: generated stubs agree with the protos
         entry: make check-gen
         language: system
-        files: ^(protos/|paxos_rsm/_proto/|tools/gen_protos\.py$|pyproject\.toml$)
+        files: ^(protos/|paxos_rsm/v1/|tools/gen_protos\.py$|pyproject\.toml$)
         pass_filenames: false
       - id: house
         name: the rules of the house

@@ -25,10 +25,10 @@ from typing import Any
 
 from examples.inventory import Inventory
 from paxos_rsm import Client
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.lab.local.links import CLIENTS, Links
-from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.objects import command
+from paxos_rsm.testing.local.cluster import LocalCluster
+from paxos_rsm.testing.local.links import CLIENTS, Links
+from paxos_rsm.testing.local.ports import PortHolder
 
 ROOT = Path(__file__).parent.parent
 MEMBERS = ("n1", "n2", "n3")

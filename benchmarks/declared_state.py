@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.servicer.state.declared.declaration import StateDeclaration
-from paxos_rsm.servicer.state.declared.dumps import dump_state, load_state
+from paxos_rsm.services.state.declared.declaration import StateDeclaration
+from paxos_rsm.services.state.declared.dumps import dump_state, load_state
 
 
 @dataclass

@@ -14,8 +14,8 @@ from collections.abc import AsyncIterator
 from time import perf_counter
 
 from benchmarks.peers.unary import PUT, RANGE
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 WAYS = {"default": {}, "read lease": {"read-lease-ms": 300}, "quorum reads": {"quorum-reads": 1}}
 PAUSE_S = 0.01

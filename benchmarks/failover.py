@@ -16,9 +16,9 @@ from functools import partial
 from benchmarks.peers.checkouts import add_beside
 from benchmarks.peers.stores import ROOT, cluster_of, take_turns
 from benchmarks.peers.table import OURS
-from paxos_rsm.cli.lab.demo import SteadyWriter
-from paxos_rsm.lab.chaos.gaps import longest_gap
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.cli.testing.demo import SteadyWriter
+from paxos_rsm.testing.chaos.gaps import longest_gap
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 RESUMED = 200
 """Acknowledged writes after which the service has resumed. More than can be in flight."""

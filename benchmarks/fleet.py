@@ -36,10 +36,10 @@ from benchmarks.peers.fleet_clients import PASSWORD, TIMEOUT_S, TTL_S, USER, VIE
 from benchmarks.peers.stores import ROOT, SERVERS, cluster_of
 from benchmarks.peers.table import ETCD, OURS
 from paxos_rsm import Tls
-from paxos_rsm.lab.local.cluster import HOST
-from paxos_rsm.util.tls.certificates import issue, make_authority
-from paxos_rsm.wire.channel import ChannelOptions
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.tls.certificates import issue, make_authority
+from paxos_rsm.testing.local.cluster import HOST
 from tests.etcd.real_etcd import RealEtcd
 
 POLL_INTERVAL_S = 0.2

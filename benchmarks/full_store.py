@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from paxos_rsm.client import AsyncClient
 from paxos_rsm.errors import ResourceExhausted
-from paxos_rsm.lab.local.cluster import SERVER_ARGUMENTS, LocalCluster, LocalServer, server_command
+from paxos_rsm.testing.local.cluster import SERVER_ARGUMENTS, LocalCluster, LocalServer, server_command
 
 MIB = 1 << 20
 IN_FLIGHT = 32

@@ -23,11 +23,11 @@ from google.protobuf.message import Message
 
 from benchmarks.timed_server import shared_seconds
 from paxos_rsm import AsyncClient
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm._proto.watch_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.testing.local.cluster import LocalCluster
 from paxos_rsm.util.os.resources import raise_descriptor_limit
-from paxos_rsm.wire.channel import Channel, ChannelOptions
+from paxos_rsm.v1 import kv_pb2 as pb
+from paxos_rsm.v1.watch_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from tests.etcd.real_etcd import RealEtcd, etcd_path
 
 TXN_PUTS = 125

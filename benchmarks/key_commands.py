@@ -15,7 +15,7 @@ from random import Random
 from time import monotonic
 
 from paxos_rsm import Op
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 VALUE_BYTES = 100
 SMALL_FOLDER_KEYS = 1_000

@@ -12,9 +12,9 @@ import statistics
 import time
 from collections.abc import Callable
 
-from paxos_rsm._proto import admin_pb2
 from paxos_rsm.client import AsyncClient
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
+from paxos_rsm.v1 import admin_pb2
 
 IN_FLIGHT = 512
 COMPACT_EVERY = 100_000

@@ -7,10 +7,10 @@ import argparse
 import os
 from collections.abc import Iterable, Iterator
 
-from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.machines.base import Position
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import LeaseGrant, Put
+from paxos_rsm.store.codec import KvCodec, encode_command
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.types import LeaseGrant, Put
 
 KEY_BYTES = 16
 WARM_UP_KEYS = 1_000

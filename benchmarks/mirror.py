@@ -15,9 +15,9 @@ import sys
 from time import monotonic
 
 from paxos_rsm import AsyncClient
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.testing.local.cluster import LocalCluster
+from paxos_rsm.v1 import kv_pb2
 from tests.etcd.real_etcd import RealEtcd
 
 VALUE_BYTES = 100

@@ -28,8 +28,8 @@ from benchmarks.run import cpu_s
 from examples.counter import Counter
 from examples.inventory import Inventory
 from paxos_rsm import AsyncClient, Replicated, Server, ServerConfig, command
-from paxos_rsm.lab.local.cluster import LocalCluster, server_command
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.cluster import LocalCluster, server_command
+from paxos_rsm.testing.local.ports import PortHolder
 
 IN_FLIGHT = 512
 BEST_IN_FLIGHT = 20_000

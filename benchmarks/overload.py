@@ -37,11 +37,11 @@ from benchmarks.peers.table import ETCD, OURS
 from benchmarks.peers.unary import KEY, PUT, call
 from benchmarks.run import spread
 from paxos_rsm import Client
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.wire.channel import Channel, ChannelCall
-from paxos_rsm.wire.codes import RpcError
-from paxos_rsm.wire.rpc_stream import prefixed
+from paxos_rsm.net.builtin.channel import Channel, ChannelCall
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.builtin.rpc_stream import prefixed
+from paxos_rsm.testing.local.cluster import LocalCluster
+from paxos_rsm.v1 import kv_pb2
 from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path, etcd_version
 
 PUT_METHOD = "/etcdserverpb.KV/Put"

@@ -33,8 +33,8 @@ from benchmarks.peers.stores import take_turns
 from benchmarks.peers.table import cell
 from benchmarks.peers.unary import Load, h2load, lasting, settled
 from benchmarks.run import cpu_s
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 ROOT = Path(__file__).resolve().parents[1]
 EXAMPLE = Path("benchmarks", "bank")

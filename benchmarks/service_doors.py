@@ -27,9 +27,9 @@ from benchmarks.service import ACCOUNT, DEPOSIT, EXAMPLE, IN_FLIGHT, ROOT, gener
 from benchmarks.service_streams import print_table
 from paxos_rsm import AsyncClient, Client, Tls
 from paxos_rsm.grpcio import add_service_to_server
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.net.tls.certificates import issue, make_authority
 from paxos_rsm.testing import LocalCluster, PortHolder
-from paxos_rsm.util.tls.certificates import issue, make_authority
-from paxos_rsm.wire.channel import Channel, ChannelOptions
 
 CALLS = {"commands": ("/bank.Bank/Deposit", DEPOSIT), "queries": ("/bank.Bank/GetAccount", ACCOUNT)}
 

@@ -37,8 +37,8 @@ from benchmarks.peers.unary import KEY, VALUE, WARM_UP_S, lasting, latencies_ms,
 from benchmarks.run import cpu_s
 from benchmarks.service import IN_FLIGHT, ROOT, cluster_of
 from benchmarks.service_streams import print_table
-from paxos_rsm.lab.chaos.gaps import percentile
 from paxos_rsm.testing import LocalCluster, PortHolder
+from paxos_rsm.testing.chaos.gaps import percentile
 from tests.etcd.real_etcd import etcd_path, etcd_version
 
 DEPOSIT, GET_ACCOUNT = "/bank.Bank/Deposit", "/bank.Bank/GetAccount"

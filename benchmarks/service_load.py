@@ -33,8 +33,8 @@ from benchmarks.service import IN_FLIGHT
 from benchmarks.service_streams import WRITES_PER_S, print_table
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.lab.chaos.gaps import percentile
-from paxos_rsm.lab.local.cluster import SERVER_ARGUMENTS, LocalCluster, LocalServer
+from paxos_rsm.testing.chaos.gaps import percentile
+from paxos_rsm.testing.local.cluster import SERVER_ARGUMENTS, LocalCluster, LocalServer
 
 ORDERS, STATE_BYTES, LISTS, WATCHES, SLOW_READERS = 50_000, 100_000_000, 200, 3_000, 250
 """The sizes at scale 1."""
@@ -130,7 +130,7 @@ class LargeShop(Shop):
 """
 HEARD_SERVER = """
 import runpy, sys, time
-from paxos_rsm.core.paxos.election import LeaderElection
+from paxos_rsm.paxos.election import LeaderElection
 
 def heartbeat(self, sender, message, handle=LeaderElection.heartbeat):
     arrivals.write(f"{sender} {time.monotonic()}\\n")

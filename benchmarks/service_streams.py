@@ -28,8 +28,8 @@ from benchmarks.peers.stores import take_turns
 from benchmarks.peers.table import cell
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.lab.chaos.gaps import percentile
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.chaos.gaps import percentile
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 WAYS = ("grpcio", "ServiceChannel")
 WRITES_PER_S = 100

@@ -15,8 +15,8 @@ from benchmarks.peers.checkouts import add_beside
 from benchmarks.peers.stores import ROOT, cluster_of, take_turns
 from benchmarks.peers.table import OURS, cell
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.chaos.gaps import percentile
 from paxos_rsm.testing import LocalCluster
+from paxos_rsm.testing.chaos.gaps import percentile
 
 KEYS_AT_ONCE = 1_000
 VALUE = bytes(10_000)

@@ -34,9 +34,9 @@ from typing import Any, Protocol
 from benchmarks.peers.stores import ROOT
 from benchmarks.peers.table import significant
 from benchmarks.run import cpu_s
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.net.builtin.channel import Channel
 from paxos_rsm.testing import PortHolder
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 IN_FLIGHT = 64
 FILL_CALLS = 5000

@@ -32,11 +32,11 @@ import grpc
 from benchmarks.peers.stores import ROOT
 from benchmarks.peers.table import significant
 from benchmarks.service_load import CHANNEL_OPTIONS, TIMEOUT_S, Figures, Latencies, ShopRun
-from paxos_rsm.lab.chaos.gaps import percentile
-from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
-from paxos_rsm.servicer.machine.service_machine import parts_of
-from paxos_rsm.servicer.messages.calls import encode_call
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.services.messages.calls import encode_call
+from paxos_rsm.testing.chaos.gaps import percentile
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 FAILURES_PER_S = 10
 OTHER_CALLS_PER_S = 20

@@ -22,7 +22,7 @@ from typing import Any
 import grpc
 
 from paxos_rsm.grpcio import FailoverChannel
-from paxos_rsm.lab.local.cluster import LocalCluster, LocalServer, server_command
+from paxos_rsm.testing.local.cluster import LocalCluster, LocalServer, server_command
 
 CALLERS = 4
 THINK_S = 0.01

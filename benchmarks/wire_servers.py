@@ -19,7 +19,7 @@ from benchmarks.peers.unary import PUT, h2load
 from benchmarks.run import cpu_s
 
 if TYPE_CHECKING:
-    from paxos_rsm.wire.server_call import ServerCall
+    from paxos_rsm.net.builtin.server_call import ServerCall
 
 SERVICE, METHOD = "etcdserverpb.KV", "Put"
 ANSWER = bytes(20)
@@ -57,8 +57,8 @@ async def run(server: Any, report: Report) -> None:
 
 
 async def run_ours(begin: "Callable[[ServerCall], None]", report: Report) -> None:
-    from paxos_rsm.wire.rpc_server import RpcServer
-    from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
+    from paxos_rsm.net.builtin.rpc_server import RpcServer
+    from paxos_rsm.net.builtin.server_call import RpcMethod, ServerCalls
 
     server = RpcServer(ServerCalls({f"/{SERVICE}/{METHOD}": RpcMethod(begin)}))
     port = server.add_port(f"{HOST}:0")
@@ -171,8 +171,8 @@ async def listen(protocol: Callable[[], asyncio.BaseProtocol], report: Report) -
 
 
 SERVERS: dict[str, tuple[str, Callable[[Report], Awaitable[None]]]] = {
-    "paxos_rsm.wire, callback": ("hpack", wire_direct),
-    "paxos_rsm.wire, coroutine": ("hpack", wire),
+    "paxos_rsm.net.builtin, callback": ("hpack", wire_direct),
+    "paxos_rsm.net.builtin, coroutine": ("hpack", wire),
     "httpunk": ("httpunk", httpunk),
     "jh2": ("jh2", on_h2("jh2")),
     "h2": ("h2", on_h2("h2")),

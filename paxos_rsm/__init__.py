@@ -9,6 +9,21 @@
     from paxos_rsm import Replicated, command, query      # to write a replicated object
 
 Every name is imported when it is first used, so a program that only needs the client never loads the server.
+
+The packages, from the network up::
+
+    v1         the generated messages and gRPC stubs
+    paxos      Multi-Paxos, without I/O
+    slot_log   runs it on disks and connections, and feeds a state machine
+    machines   what a state machine is
+    store      the key-value state machine
+    calls      the way of a client's call to the log
+    server     the process that combines them
+    client     the SDK
+    cli        the command `paxos-rsm`
+
+``services`` and ``objects``, with its ``recipes``, are other kinds of state machine. A cluster with the store runs
+without them. ``testing`` and ``checker`` are tools, and ``config``, ``net`` and ``util`` support all others.
 """
 
 from paxos_rsm.errors import (
@@ -85,15 +100,15 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
     )
     from paxos_rsm.config import ServerConfig
     from paxos_rsm.machines.base import Position, SimpleMachine, SimpleTimedMachine, SimpleVersionedMachine
+    from paxos_rsm.net.tls.tls import Tls
     from paxos_rsm.objects import Events as Events
     from paxos_rsm.objects import Leased as Leased
     from paxos_rsm.objects import Replicated as Replicated
     from paxos_rsm.objects import command as command
     from paxos_rsm.objects import query as query
     from paxos_rsm.server.app import Server
-    from paxos_rsm.shared_server import SharedServer
+    from paxos_rsm.server.shared_server import SharedServer
     from paxos_rsm.util.interpreter import freeze_support
-    from paxos_rsm.util.tls.tls import Tls
 
 __all__ = [
     "AsyncBarrier",
@@ -178,8 +193,8 @@ _HOMES = {
     "freeze_support": "paxos_rsm.util.interpreter",
     "Server": "paxos_rsm.server.app",
     "ServerConfig": "paxos_rsm.config",
-    "SharedServer": "paxos_rsm.shared_server",
-    "Tls": "paxos_rsm.util.tls.tls",
+    "SharedServer": "paxos_rsm.server.shared_server",
+    "Tls": "paxos_rsm.net.tls.tls",
     **dict.fromkeys(_OF_MACHINES, "paxos_rsm.machines.base"),
     **dict.fromkeys(_OF_OBJECTS, "paxos_rsm.objects"),
 }

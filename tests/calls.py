@@ -2,10 +2,10 @@
 
 import pytest
 
-from paxos_rsm._proto import session_pb2, watch_pb2
-from paxos_rsm.core.codec.frames import commands_frame
-from paxos_rsm.rpc.services import message_types
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.net.services import message_types
+from paxos_rsm.slot_log.codec.frames import commands_frame
+from paxos_rsm.v1 import session_pb2, watch_pb2
 from tests.integration.raw import path_of, request_of
 
 

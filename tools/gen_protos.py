@@ -1,16 +1,13 @@
-"""Generates paxos_rsm/_proto/ from protos/: messages, gRPC stubs and type stubs.
+"""Generates paxos_rsm/v1/ from protos/: messages, gRPC stubs and type stubs.
 
     python tools/gen_protos.py            writes the files and deletes those without a proto
     python tools/gen_protos.py --check    writes nothing; lists files that differ and exits with 1
 
 protoc and its plugins are installed in a separate environment, so the output only depends on the protos.
 
-protoc places and imports modules by the path of the proto, such as `paxos_rsm/v1/x_pb2.py`. We keep them in
-`paxos_rsm/_proto/`, so :func:`rewrite_imports` changes references to our own modules. The serialized descriptors keep
-their names.
-
 An application may also import other modules for gRPC's standard services (`protos/grpc/`), and a descriptor pool does
-not accept two files with the same name. So each of our modules for them has its own pool.
+not accept two files with the same name. So each of our modules for them has its own pool, and lies in
+`paxos_rsm/v1/`, too. All others are exactly what protoc writes.
 """
 
 import argparse
@@ -26,8 +23,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 PROTO_ROOT = ROOT / "protos"
 PROTO_PACKAGE = "paxos_rsm/v1"
-OUT_DIR = ROOT / "paxos_rsm" / "_proto"
-OUT_MODULE = "paxos_rsm._proto"
+OUT_DIR = ROOT / PROTO_PACKAGE
 ENVIRONMENT = ROOT / "build" / "generators"
 
 GENERATORS = ("grpcio-tools==1.76.0", "protobuf==6.33.6", "mypy-protobuf==5.1.0")
@@ -87,19 +83,6 @@ def run_protoc(proto_root: Path, protos: list[str], out: Path) -> None:
         print(done.stderr.strip(), file=sys.stderr)  # protoc's warnings, such as an unused import
 
 
-def rewrite_imports(text: str, protos: list[str]) -> str:
-    """Replaces every reference to a module of `protos` by one to `OUT_MODULE`.
-
-    These are imports between generated modules, also for `import public`, and `__module__` of the message classes.
-    """
-    packages = {re.escape(Path(proto).parent.as_posix().replace("/", ".")) for proto in protos}
-    module = f"(?:{'|'.join(sorted(packages))})"
-    names = "|".join(re.escape(Path(proto).stem) + "_pb2" for proto in protos)
-    text = re.sub(rf"^from {module} import ({names})\b", rf"from {OUT_MODULE} import \1", text, flags=re.M)
-    text = re.sub(rf"^from {module}\.({names}) import\b", rf"from {OUT_MODULE}.\1 import", text, flags=re.M)
-    return re.sub(rf"(['\"]){module}\.({names})\1", rf"\1{OUT_MODULE}.\2\1", text)
-
-
 def with_own_pool(text: str) -> str:
     """Keeps a module's messages out of the default descriptor pool.
 
@@ -131,7 +114,7 @@ def generate(proto_root: Path) -> dict[str, str]:
                 continue
             if not is_ours:
                 text = with_own_pool(text)
-            generated[path.name] = rewrite_imports(text, protos)
+            generated[path.name] = text
     return generated
 
 
@@ -175,7 +158,7 @@ def write(wanted: dict[str, str], found: dict[str, str], out_dir: Path) -> int:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(description="Generate paxos_rsm/_proto/ from protos/.")
+    parser = argparse.ArgumentParser(description="Generate paxos_rsm/v1/ from protos/.")
     parser.add_argument("--check", action="store_true", help="write nothing; exit with 1 if a file differs")
     parser.add_argument("--proto-root", type=Path, default=PROTO_ROOT, help="default: %(default)s")
     parser.add_argument("--out", type=Path, default=OUT_DIR, help="default: %(default)s")

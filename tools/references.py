@@ -15,7 +15,7 @@ import click
 from paxos_rsm.cli.app import cli
 from paxos_rsm.cli.usage import GLOBAL_SECTION
 from paxos_rsm.config import OPTIONS, Option
-from paxos_rsm.settings.etcd_flags import summary
+from paxos_rsm.config.etcd_flags import summary
 from paxos_rsm.testing import InProcessCluster
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs/reference"

@@ -22,11 +22,11 @@ from typing import Any
 import uvloop
 
 from paxos_rsm import AsyncClient, Tls
-from paxos_rsm._proto import kv_pb2, watch_pb2
-from paxos_rsm.locking import kept_alive
-from paxos_rsm.rpc.services import message_types, path_of
-from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.services import message_types, path_of
+from paxos_rsm.store.locking import kept_alive
+from paxos_rsm.v1 import kv_pb2, watch_pb2
 
 USER, PASSWORD = "app", "example"
 VIEWED = b"app/config/version"

@@ -11,7 +11,7 @@ from benchmarks.peers.stores import Store, all_stores, take_turns
 from benchmarks.peers.table import Row
 from benchmarks.peers.unary import WARM_UP_S, call
 from benchmarks.run import cpu_s
-from paxos_rsm._proto import access_pb2 as pb
+from paxos_rsm.v1 import access_pb2 as pb
 
 GOPATH = Path("/usr/share/gocode")
 CLIENT = GOPATH / "src/go.etcd.io/etcd/clientv3"

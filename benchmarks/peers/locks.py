@@ -19,7 +19,7 @@ from benchmarks.peers.stores import ROOT, TIMEOUT_S, Store, all_stores, take_tur
 from benchmarks.peers.table import ETCD, ZOOKEEPER, Row
 from benchmarks.peers.zookeeper import zookeeper
 from paxos_rsm import AsyncClient, Client
-from paxos_rsm.lab.chaos.gaps import percentile
+from paxos_rsm.testing.chaos.gaps import percentile
 
 PROCESSES = 6
 LEAD_S = 0.3

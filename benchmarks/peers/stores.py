@@ -14,8 +14,8 @@ from typing import Any, Self
 import grpc
 
 from benchmarks.peers.table import ETCD, OURS
-from paxos_rsm._proto import maintenance_pb2
-from paxos_rsm.lab.local.cluster import LocalCluster, server_command
+from paxos_rsm.testing.local.cluster import LocalCluster, server_command
+from paxos_rsm.v1 import maintenance_pb2
 from tests.etcd.real_etcd import RealEtcd, etcd_path
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -22,8 +22,8 @@ import grpc
 from benchmarks.peers.stores import TIMEOUT_S, Store, all_stores, take_turns
 from benchmarks.peers.table import Row
 from benchmarks.run import cpu_s
-from paxos_rsm._proto import kv_pb2, lease_pb2
-from paxos_rsm.lab.chaos.gaps import percentile
+from paxos_rsm.testing.chaos.gaps import percentile
+from paxos_rsm.v1 import kv_pb2, lease_pb2
 
 KEY = b"bench/key"
 VALUE = b"v" * 200

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from benchmarks.peers.stores import SERVERS, TIMEOUT_S, Store
 from benchmarks.peers.table import ZOOKEEPER
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 
 HOST = "127.0.0.1"
 CLASSPATH = os.environ.get("ZOOKEEPER_CLASSPATH", "/usr/share/java/zookeeper.jar")

@@ -10,11 +10,11 @@ from click.core import ParameterSource
 
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.value_types import parse_endpoints
-from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, socket_path
+from paxos_rsm.net.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, socket_path
 from paxos_rsm.util.os import system
 
 if TYPE_CHECKING:
-    from paxos_rsm.settings.definitions import ServerConfig
+    from paxos_rsm.config.definitions import ServerConfig
 
 
 def has_endpoints() -> bool:
@@ -34,7 +34,7 @@ def default_to_local_service(settings: GlobalOptions) -> None:
     if not os.access(system.SERVICE_SETTINGS, os.R_OK):
         return
     from paxos_rsm.config import load_config  # other machines do not need it
-    from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE
+    from paxos_rsm.config.sources import CONFIG_FILE_VARIABLE
 
     service = load_config({}, {CONFIG_FILE_VARIABLE: system.SERVICE_SETTINGS})
     own = service.client_urls[0]

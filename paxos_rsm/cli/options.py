@@ -17,7 +17,7 @@ import click
 
 from paxos_rsm.cli.usage import GLOBAL_SECTION, HelpfulGroup, ListOption, SectionCommand, SectionOption
 from paxos_rsm.cli.value_types import DURATION, FILE, Parsed, parse_endpoints
-from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, is_secure
+from paxos_rsm.net.addresses import DEFAULT_ENDPOINT, is_secure
 
 if TYPE_CHECKING:
     from paxos_rsm.client.transport.credentials import Credentials
@@ -55,7 +55,7 @@ class GlobalOptions:
         if not tls_options and credentials is None and not any("://" in each for each in self.endpoints):
             return
         from paxos_rsm.client.transport.endpoints import parse_endpoints
-        from paxos_rsm.util.tls.tls import Tls
+        from paxos_rsm.net.tls.tls import Tls
 
         tls = None
         if tls_options:

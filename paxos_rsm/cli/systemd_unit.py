@@ -13,8 +13,8 @@ import click
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.output import note, warn
 from paxos_rsm.config import ServerConfig, load_config
-from paxos_rsm.settings.definitions import IDENTITY
-from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE, variables_in
+from paxos_rsm.config.definitions import IDENTITY
+from paxos_rsm.config.sources import CONFIG_FILE_VARIABLE, variables_in
 from paxos_rsm.util.os import accounts, system
 
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.types import DeleteResult, GetResult, KeyValue, PutResult, RangeResult
     from paxos_rsm.client.watches.subscription import WatchEvent
     from paxos_rsm.client.watches.watch import AsyncWatch
-    from paxos_rsm.util.tls.tls import Tls
+    from paxos_rsm.net.tls.tls import Tls
 
 __all__ = [
     "AsyncBarrier",
@@ -97,7 +97,7 @@ _MODULES = {  # relative to this package
     "types": ("DeleteResult", "GetResult", "KeyValue", "PutResult", "RangeResult"),
     "watches.subscription": ("WatchEvent",),
     "watches.watch": ("AsyncWatch",),
-    ".util.tls.tls": ("Tls",),
+    ".net.tls.tls": ("Tls",),
 }
 
 

@@ -2,7 +2,7 @@
 
 The leader runs a *round* of commands on a copy of the state, and logs the *effect* of each one in the caller's frame.
 Servers apply effects and run no commands. An effect applies only to the state and the time from which it was computed.
-Otherwise it is *stale*. See docs/internals/protocol.md, "Effects", and ``core/replica/kinds/gate.py``.
+Otherwise it is *stale*. See docs/internals/protocol.md, "Effects", and ``objects/hosting/gate.py``.
 """
 
 from abc import ABC, abstractmethod

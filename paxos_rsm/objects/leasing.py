@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, Protocol, Self
 
 from paxos_rsm.errors import InvalidArgument, Unavailable
-from paxos_rsm.locking.kept_alive import KeptAlive
+from paxos_rsm.store.locking.kept_alive import KeptAlive
 from paxos_rsm.util.clean_up import CleanUp, result_of
 from paxos_rsm.util.os.steady_clock import steady_s
 from paxos_rsm.util.tasks import as_future

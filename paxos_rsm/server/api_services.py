@@ -2,24 +2,23 @@
 
 from collections.abc import Collection, Mapping
 
-from paxos_rsm.api.admin import admin_service, health
-from paxos_rsm.api.admin.admin_service import AdminService
-from paxos_rsm.api.admin.health import HealthService
-from paxos_rsm.api.admin.log_service import LogService
-from paxos_rsm.api.admin.reflection import ReflectionService
-from paxos_rsm.api.callers.identity import Identities
-from paxos_rsm.api.callers.signed_tokens import signed_tokens
-from paxos_rsm.api.hosting import Hosting, MachinePort
-from paxos_rsm.api.methods import Methods, methods_of
-from paxos_rsm.api.reads.queries import Queries
-from paxos_rsm.api.rights import NativeRights
-from paxos_rsm.api.sessions import session_service
-from paxos_rsm.api.sessions.session_service import SessionService
+from paxos_rsm.calls.callers.identity import Identities
+from paxos_rsm.calls.callers.signed_tokens import signed_tokens
+from paxos_rsm.calls.hosting import Hosting, MachinePort
+from paxos_rsm.calls.methods import Methods, methods_of
+from paxos_rsm.calls.reads.queries import Queries
+from paxos_rsm.calls.rights import NativeRights
+from paxos_rsm.calls.sessions import session_service
+from paxos_rsm.calls.sessions.session_service import SessionService
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.datadir.identity import Identity
-from paxos_rsm.core.replica.handle import ReplicaHandle
-from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
+from paxos_rsm.server.admin import admin_service, health
+from paxos_rsm.server.admin.admin_service import AdminService
+from paxos_rsm.server.admin.health import HealthService
+from paxos_rsm.server.admin.log_service import LogService
+from paxos_rsm.server.admin.reflection import ReflectionService
 from paxos_rsm.server.client_budget import client_budget
+from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.in_process_clients import InProcessClients
 from paxos_rsm.server.monitoring.audit_log import AuditLog
 from paxos_rsm.server.monitoring.busiest import Busiest
@@ -27,8 +26,9 @@ from paxos_rsm.server.monitoring.overview import OverviewBuilder
 from paxos_rsm.server.monitoring.samples import Sampler
 from paxos_rsm.server.monitoring.slow_requests import SlowRequests
 from paxos_rsm.server.monitoring.tracing import Tracing
+from paxos_rsm.slot_log.datadir.identity import Identity
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 from paxos_rsm.util.structs import record
-from paxos_rsm.wire.memory_budget import MemoryBudget
 
 
 @record

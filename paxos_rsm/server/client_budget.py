@@ -1,7 +1,7 @@
 """Derives the memory budget of a server's clients from its settings."""
 
 from paxos_rsm.config import Tuning
-from paxos_rsm.wire.memory_budget import MemoryBudget
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
 
 ANSWERS_BYTES_MIN = 64 << 20
 """Minimum limit for the answers of all clients, however low the limit for one session is."""

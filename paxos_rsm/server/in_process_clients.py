@@ -2,9 +2,9 @@
 
 from collections.abc import Awaitable
 
-from paxos_rsm.api.embedded import EmbeddedCalls
-from paxos_rsm.api.embedded_client import EmbeddedClient
-from paxos_rsm.api.reads.queries import Queries
+from paxos_rsm.calls.embedded import EmbeddedCalls
+from paxos_rsm.calls.embedded_client import EmbeddedClient
+from paxos_rsm.calls.reads.queries import Queries
 from paxos_rsm.config import Tuning
 
 

@@ -1,10 +1,14 @@
-"""Chooses the ``Hosting`` for a state machine. It imports a kind's package only if the machine needs it."""
+"""Chooses what differs between the kinds of state machine: a server's ``Hosting``, and a replica's ``Policy``.
 
-from paxos_rsm.api.hosting import Hosting, StoreHosting
+It imports ``services`` and ``objects`` only for a machine of that kind.
+"""
+
+from paxos_rsm.calls.hosting import Hosting, StoreHosting
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.effects import EffectStateMachine
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.servicer import is_service
+from paxos_rsm.machines.pausing import PausingStateMachine
+from paxos_rsm.slot_log.replica.policy import Policy, RawPolicy, ReplicaParts, StorePolicy
+from paxos_rsm.store.machine.machine import KeyValueMachine
 
 
 def hosting_of(machine: StateMachine) -> Hosting:
@@ -14,10 +18,25 @@ def hosting_of(machine: StateMachine) -> Hosting:
         if isinstance(machine, KeyValueMachine):
             return StoreWithObjectsHosting(machine)
         return ObjectHosting(machine)
-    if is_service(type(machine)):
-        from paxos_rsm.servicer.port.hosting import ServiceHosting
+    if isinstance(machine, PausingStateMachine):
+        from paxos_rsm.services.port.hosting import ServiceHosting
 
         return ServiceHosting(machine)
     if isinstance(machine, KeyValueMachine):
         return StoreHosting(machine)
     return Hosting(machine)
+
+
+def policy_of(parts: ReplicaParts) -> Policy:
+    machine, notices = parts.machine, parts.notices
+    if machine.terms is not None and notices is not None:
+        from paxos_rsm.services.upgrade.policy import ServicePolicy
+
+        return ServicePolicy(parts, notices, machine.terms)
+    if parts.settings.is_raw:
+        return RawPolicy(parts.node, notices, parts.snapshots, parts.states)
+    if machine.with_effects is not None and notices is not None:
+        from paxos_rsm.objects.hosting.policy import objects_policy
+
+        return objects_policy(parts, notices, machine.with_effects)
+    return StorePolicy(parts.node)

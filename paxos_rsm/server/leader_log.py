@@ -2,8 +2,8 @@
 
 import logging
 
-from paxos_rsm.api.admin.admin_service import leader_of
-from paxos_rsm.core.replica.handle import ReplicaHandle
+from paxos_rsm.server.admin.admin_service import leader_of
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 
 log = logging.getLogger(__name__)
 

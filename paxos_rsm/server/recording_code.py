@@ -9,9 +9,9 @@ import contextlib
 from enum import Enum, auto
 from functools import partial
 
-from paxos_rsm.core.replica.driver.loop import ReplicaLoop
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
+from paxos_rsm.slot_log.replica.driver.loop import ReplicaLoop
 from paxos_rsm.util.clean_up import is_cancelled
 from paxos_rsm.util.os.threads import in_thread
 

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxos_rsm.servicer.machine import dispatch, query_check, steps, undo
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
-from paxos_rsm.servicer.messages.calls import NO_STREAMS
-from paxos_rsm.servicer.messages.schema import schema_of
-from paxos_rsm.servicer.tasks import attempt
-from paxos_rsm.util.determinism import warn
+from paxos_rsm.machines.user_code.determinism import warn
+from paxos_rsm.services.machine import dispatch, query_check, steps, undo
+from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.services.messages.calls import NO_STREAMS
+from paxos_rsm.services.messages.schema import schema_of
+from paxos_rsm.services.tasks import attempt
 
 
 def warn_of_unserved(machine: ServiceMachine) -> None:

@@ -2,8 +2,8 @@
 
 import sys
 
-from paxos_rsm.servicer.messages.text import call_text, result_text
-from paxos_rsm.util.states.compare import where_different
+from paxos_rsm.machines.user_code.states.compare import where_different
+from paxos_rsm.services.messages.text import call_text, result_text
 
 SHOWN_MAX = 120
 """Maximum characters of one value in a message."""

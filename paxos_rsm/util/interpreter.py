@@ -14,10 +14,10 @@ RUN_FLAG = "--paxos-rsm-run"
 MODULES = (
     "paxos_rsm.cli.__main__",
     "paxos_rsm.cli.admin.load_test",
-    "paxos_rsm.dev.worker",
-    "paxos_rsm.cli.lab.forked_server",
-    "paxos_rsm.cli.lab.load",
-    "paxos_rsm.lab.local.proxy",
+    "paxos_rsm.cli.dev.worker",
+    "paxos_rsm.cli.testing.forked_server",
+    "paxos_rsm.cli.testing.load",
+    "paxos_rsm.testing.local.proxy",
     "paxos_rsm.server.shared_process",
     "paxos_rsm.cli.jobs.guardian",
 )

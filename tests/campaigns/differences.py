@@ -10,12 +10,12 @@ import sys
 from collections import Counter
 from itertools import permutations
 
-from paxos_rsm.core.codec.frames import DIGEST_POINT, is_upkeep
-from paxos_rsm.core.paxos.types import Batch, split_frames
-from paxos_rsm.lab.engine.failure import Broken
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.lab.sim.simulation import Simulation
-from paxos_rsm.servicer.messages.calls import encode_call
+from paxos_rsm.paxos.types import Batch, split_frames
+from paxos_rsm.services.messages.calls import encode_call
+from paxos_rsm.slot_log.codec.frames import DIGEST_POINT, is_upkeep
+from paxos_rsm.testing.engine.failure import Broken
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.testing.protocol_sim.simulation import Simulation
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 from tests.support.till import ADD, GET, Entry, Till
 

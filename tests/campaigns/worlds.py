@@ -18,11 +18,11 @@ from functools import partial
 from math import inf
 from types import SimpleNamespace
 
-import paxos_rsm.etcd.gateway.gateway_http  # noqa: F401  servers import it late, which would take 0.3 s in every seed
-from paxos_rsm.lab.engine.campaign import run_campaign
-from paxos_rsm.lab.engine.runner import cores
-from paxos_rsm.lab.world.program import program_simulator
-from paxos_rsm.lab.world.program_run import ProgramRun
+import paxos_rsm.server.etcd.gateway.gateway_http  # noqa: F401  servers import it late, which would take 0.3 s in every seed
+from paxos_rsm.testing.engine.campaign import run_campaign
+from paxos_rsm.testing.engine.runner import cores
+from paxos_rsm.testing.world.program import program_simulator
+from paxos_rsm.testing.world.program_run import ProgramRun
 from tests.campaigns.programs import examples
 from tests.campaigns.programs.cancellations import cancellations
 from tests.campaigns.programs.disasters import disasters

@@ -21,15 +21,15 @@ import click
 from google.protobuf import descriptor_pb2
 
 import paxos_rsm
-from paxos_rsm import _proto
+from paxos_rsm import v1
 from paxos_rsm.cli import failures
 from paxos_rsm.cli.app import cli
-from paxos_rsm.cli.lab import check
+from paxos_rsm.cli.testing import check
 from paxos_rsm.config import OPTIONS
-from paxos_rsm.etcd.gateway.gateway_calls import ROUTES
-from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
-from paxos_rsm.etcd.services import ANY_MACHINE, STORE_ONLY
-from paxos_rsm.rpc.services import names_of
+from paxos_rsm.net.services import names_of
+from paxos_rsm.server.etcd.gateway.gateway_calls import ROUTES
+from paxos_rsm.server.etcd.gateway.gateway_http import PREFIXES
+from paxos_rsm.server.etcd.services import ANY_MACHINE, STORE_ONLY
 
 __all__ = ["broken", "interface", "promised"]
 
@@ -260,7 +260,7 @@ def modules_of(package: ModuleType, suffix: str) -> Iterator[Any]:
 
 
 def messages() -> Iterator[str]:
-    for module in modules_of(_proto, "_pb2"):
+    for module in modules_of(v1, "_pb2"):
         file = descriptor_pb2.FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
         for service in file.service:
             for method in service.method:

@@ -6,7 +6,7 @@ import msgspec
 
 from paxos_rsm import recipes
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.forms import Form, OwnForm, own_form
+from paxos_rsm.objects.machine.replay.forms import Form, OwnForm, own_form
 
 READ = msgspec.json.Decoder(dict[str, Form]).decode
 

@@ -5,8 +5,8 @@ of a chaos run.
 import re
 from pathlib import Path
 
-from paxos_rsm.lab.chaos import verdict
 from paxos_rsm.testing.breach import ADVICE
+from paxos_rsm.testing.chaos import verdict
 
 OF_A_MACHINE = {
     "a restored machine is another",

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from paxos_rsm.servicer.state.declared.built_in import BUILT_IN
+from paxos_rsm.services.state.declared.built_in import BUILT_IN
 from paxos_rsm.testing import ServiceTester
 from tests.compatibility import FOLDER
 from tests.compatibility.declared.museum import messages, stubs
@@ -13,7 +13,7 @@ from tests.compatibility.declared.version_1 import Museum
 
 ROOT = FOLDER.parents[1]
 UNTAGGED = {"NoneType", "bool", "str"}
-LATER_KINDS = ROOT / "tests/unit/servicer/declared/golden/texts.json"
+LATER_KINDS = ROOT / "tests/unit/services/declared/golden/texts.json"
 """The museum never changes, so this file pins the kind that was added after it."""
 
 
@@ -56,7 +56,7 @@ def test_it_has_every_further_key(dump):
 
 
 def test_it_has_every_reserved_key(dump):
-    sources = (ROOT / "paxos_rsm/servicer/state/declared").glob("*.py")
+    sources = (ROOT / "paxos_rsm/services/state/declared").glob("*.py")
     reserved = {key for each in sources for key in re.findall(r'"(\$\w+)"', each.read_text(encoding="utf-8"))}
     nodes = tagged_nodes([dump["state"], dump["objects"]])
     assert {key for node in nodes for key in node if re.match(r"\$\w", key)} == reserved

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.conftest import MEASURED
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path

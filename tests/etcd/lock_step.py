@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from typing import Any
 
-from paxos_rsm._proto import kv_pb2 as kv
-from paxos_rsm._proto import lease_pb2 as lease
-from paxos_rsm.api.kv_codec import encode_command, result_to_pb
-from paxos_rsm.lab.checks.kv_reference import KvReference
-from paxos_rsm.machines.kv.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Range, Txn
-from paxos_rsm.util.key_ranges import ALL_FROM
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.store.codec import encode_command, result_to_pb
+from paxos_rsm.store.key_ranges import ALL_FROM
+from paxos_rsm.store.machine.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Range, Txn
+from paxos_rsm.testing.checks.kv_reference import KvReference
+from paxos_rsm.v1 import kv_pb2 as kv
+from paxos_rsm.v1 import lease_pb2 as lease
 from tests.campaigns.model.commands import GRANTS
 from tests.etcd.real_etcd import etcd_version
 from tests.etcd.stores import Answer, Store

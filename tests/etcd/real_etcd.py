@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 60.0

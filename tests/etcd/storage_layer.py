@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 import grpc
 
-from paxos_rsm._proto import watch_pb2
-from paxos_rsm.rpc.services import message_types
-from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.net.services import message_types
+from paxos_rsm.store.key_ranges import prefix_end
+from paxos_rsm.v1 import watch_pb2
 from tests.integration.raw import Calls, path_of, request_of
 from tests.integration.waiting import eventually
 

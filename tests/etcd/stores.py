@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import grpc
 from google.protobuf import text_format
 
-from paxos_rsm.rpc.services import message_types
+from paxos_rsm.net.services import message_types
 from tests.integration.raw import METHODS, Calls, path_of, request_of
 
 TIMEOUT_S = 60.0

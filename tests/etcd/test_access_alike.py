@@ -12,8 +12,8 @@ import grpc
 import pytest
 from google.protobuf import text_format
 
-from paxos_rsm.etcd.auth_service import NO_TOKEN
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.server.etcd.auth_service import NO_TOKEN
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.real_etcd import RealEtcd, etcd_version
 from tests.etcd.stores import DIFFERENT_HEADERS
 from tests.integration.raw import Calls

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl
 
 ROOT, ANN = ("--user", "root:secret"), ("--user", "ann:hers")

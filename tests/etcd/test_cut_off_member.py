@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from paxos_rsm.machines.kv.types import Command
+from paxos_rsm.store.machine.types import Command
 from tests.campaigns.model.commands import (
     COMPACTIONS,
     DELETES,

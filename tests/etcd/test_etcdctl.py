@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from paxos_rsm import Busy, Client
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl, Running
 from tests.integration.waiting import eventually
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.http_client import KEY, OTHER, Http, b64
 from tests.etcd.real_etcd import RealEtcd, etcd_version
 

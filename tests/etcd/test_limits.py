@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.integration.raw import Calls
 from tests.integration.waiting import eventually

@@ -10,8 +10,8 @@ from pathlib import Path
 from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster, is_over_a_limit
 from paxos_rsm.cli.mirror.mirror_writer import OPERATIONS_MAX, nested
 from paxos_rsm.cli.options import GlobalOptions
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.backups import PATIENT, ROOT, saved, seen
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd

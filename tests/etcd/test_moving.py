@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.backups import APP, PATIENT, ROOT, WRONG, saved, seen
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd, restoring_path

@@ -3,7 +3,7 @@
 import grpc
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.etcd.real_etcd import etcd_version
 from tests.etcd.stores import DIFFERENT_HEADERS, TIMEOUT_S, Store
 from tests.integration.raw import path_of, request_of

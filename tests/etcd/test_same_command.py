@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.compatibility.transcript import parsed_line
 from tests.etcd.etcdctl import Said, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd

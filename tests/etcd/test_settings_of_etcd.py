@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.settings.etcd_flags import ETCD_FLAGS
+from paxos_rsm.config.etcd_flags import ETCD_FLAGS
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.etcdctl import etcdctl_at
 from tests.etcd.real_etcd import HOW_TO_INSTALL, etcd_path
 

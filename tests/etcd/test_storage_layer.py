@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing, suppress
 import grpc
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.real_etcd import HOW_TO_INSTALL, RealEtcd, etcd_path, etcd_version
 from tests.etcd.storage_layer import COMPACTED, Cacher, Storage, Version
 from tests.integration.raw import Calls

@@ -10,11 +10,11 @@ from typing import Any
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from paxos_rsm._proto import kv_pb2 as kv
-from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.lab.checks.kv_reference import KvReference, in_range
-from paxos_rsm.machines.kv.types import Command, Compact, Put
-from paxos_rsm.util.key_ranges import ALL_FROM
+from paxos_rsm.store.key_ranges import ALL_FROM
+from paxos_rsm.store.machine.types import Command, Compact, Put
+from paxos_rsm.testing.checks.kv_reference import KvReference, in_range
+from paxos_rsm.v1 import kv_pb2 as kv
+from paxos_rsm.v1 import watch_pb2 as pb
 from tests.campaigns.model.commands import DELETES, PLAIN_PUTS, PUTS, REVOKES, TXNS, placed, weighted
 from tests.etcd.lock_step import LONG_GRANTS, LockStep
 from tests.etcd.stores import Store

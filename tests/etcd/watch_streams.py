@@ -6,7 +6,7 @@ from typing import Any
 
 import grpc
 
-from paxos_rsm._proto import watch_pb2 as pb
+from paxos_rsm.v1 import watch_pb2 as pb
 from tests.etcd.stores import DIFFERENT_HEADERS, Store
 
 TIMEOUT_S = 60.0

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from paxos_rsm.cli.app import cli
-from paxos_rsm.lab.local.fork_server import fork_process
+from paxos_rsm.testing.local.fork_server import fork_process
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -9,8 +9,8 @@ import queue
 import grpc
 from google.protobuf import text_format
 
-from paxos_rsm._proto import session_pb2, session_pb2_grpc
-from paxos_rsm.rpc.services import message_types, service_of
+from paxos_rsm.net.services import message_types, service_of
+from paxos_rsm.v1 import session_pb2, session_pb2_grpc
 
 PACKAGES = {"Lock": "v3lockpb", "Election": "v3electionpb", "Admin": "paxos_rsm.v1"}
 """The packages of services that are not in etcdserverpb."""

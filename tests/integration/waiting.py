@@ -5,7 +5,7 @@ import re
 import time
 
 from paxos_rsm import Unavailable
-from paxos_rsm.lab.local.errors import LocalClusterError
+from paxos_rsm.testing.local.errors import LocalClusterError
 
 TIMEOUT_S = 60.0
 PAUSE_S, PAUSE_MAX_S = 0.02, 0.2

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import pytest
 import pytest_asyncio
 
-from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.net.builtin.rpc_server import RpcServer
 from tests.conftest import MEASURED
 from tests.interop.our_server import calls_of
 from tests.interop.processes import Ended, run

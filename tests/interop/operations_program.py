@@ -14,7 +14,7 @@ from grpc_status import rpc_status
 from jobs_pb2_grpc import JobsServicer, JobsStub
 
 from paxos_rsm.grpcio import ServiceMachine, new_uuid, no_side_effects
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 
 PAGE_SIZE = 2

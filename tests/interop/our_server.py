@@ -3,10 +3,10 @@
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, NoReturn
 
-from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.header_blocks import encode_fields
-from paxos_rsm.wire.metadata import encode_metadata
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.net.builtin.header_blocks import encode_fields
+from paxos_rsm.net.builtin.metadata import encode_metadata
+from paxos_rsm.net.builtin.server_call import RpcMethod, ServerCall, ServerCalls
 from tests.interop.service import TestService, add_to_server
 
 __all__ = ["calls_of"]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl
 from tests.integration.waiting import eventually
 from tests.interop.programs import command, etcdctl35

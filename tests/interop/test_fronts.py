@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.services.bank import release
 from tests.integration.services.fronts import IMPATIENT_S, KINDS, Bank, FrontKills, front
 from tests.integration.services.named_till import NamedTill, check_refusal

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.lab.local.proxy import Link
-from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.net.builtin.rpc_server import RpcServer
+from paxos_rsm.testing.local.ports import PortHolder
+from paxos_rsm.testing.local.proxy import Link
 from tests.interop.cases import calls_while_servers_change
 from tests.interop.conftest import CLIENTS, run_client
 from tests.interop.our_server import calls_of

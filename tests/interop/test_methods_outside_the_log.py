@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.interop.conftest import CLIENTS, FOLDER, run_client
 from tests.interop.programs import ROOT
 from tests.support.protos import generate

@@ -17,9 +17,9 @@ import grpc
 import pytest
 
 from paxos_rsm import AsyncClient, Client, Tls
-from paxos_rsm._proto import auth_pb2, auth_pb2_grpc, kv_pb2, kv_pb2_grpc
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
+from paxos_rsm.v1 import auth_pb2, auth_pb2_grpc, kv_pb2, kv_pb2_grpc
 from tests.integration.clients import DEADLINE_S
 from tests.integration.load import Load
 from tests.interop.programs import command, node_modules

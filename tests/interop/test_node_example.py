@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.manual.bank_folder import write_bank
 from tests.interop.programs import ROOT, Unavailable, command
 

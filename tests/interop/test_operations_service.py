@@ -13,7 +13,7 @@ from google.longrunning import operations_proto_pb2
 from google.rpc import error_details_pb2, status_pb2
 
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.lab.local.cluster import LocalCluster, server_command
+from paxos_rsm.testing.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 from tests.interop.processes import run
 from tests.interop.programs import ROOT, google_python

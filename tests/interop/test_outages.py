@@ -10,9 +10,9 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm.lab.local.errors import FaultUnavailable
-from paxos_rsm.lab.local.shim import ServerFaults, preload_library
-from paxos_rsm.util.tls.certificates import issue
+from paxos_rsm.net.tls.certificates import issue
+from paxos_rsm.testing.local.errors import FaultUnavailable
+from paxos_rsm.testing.local.shim import ServerFaults, preload_library
 from tests.integration.deployment.units import skip_without_units
 from tests.integration.waiting import eventually, verdict
 from tests.interop.computers import HOME, Computers

@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.interop.programs import patroni
 
 PROGRAM = Path(__file__).with_name("patroni_members.py")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.interop.programs import command, released_suite
 
 PROGRAM = Path(__file__).with_name("released_suite.py")

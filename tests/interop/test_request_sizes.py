@@ -16,14 +16,14 @@ from typing import NamedTuple
 
 import pytest
 
-from paxos_rsm._proto.kv_pb2 import PutRequest
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.net.builtin.http2_frames import FRAME_BYTES
+from paxos_rsm.net.builtin.limits import MIB, SMALL_BYTES
+from paxos_rsm.net.builtin.rpc_stream import PREFIX_BYTES
+from paxos_rsm.net.builtin.server_call import STREAM_WINDOW_BYTES
+from paxos_rsm.testing.local.cluster import LocalCluster
 from paxos_rsm.util.varint import length_delimited
-from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.http2_frames import FRAME_BYTES
-from paxos_rsm.wire.limits import MIB, SMALL_BYTES
-from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
-from paxos_rsm.wire.server_call import STREAM_WINDOW_BYTES
+from paxos_rsm.v1.kv_pb2 import PutRequest
 from tests.interop import programs
 from tests.interop.conftest import FOLDER
 from tests.interop.processes import run

@@ -7,8 +7,8 @@ from itertools import islice
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
-from paxos_rsm.servicer.machine.streams import FULL_STEPS
+from paxos_rsm.services.machine.streams import FULL_STEPS
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.services.feed import (
     MACHINE,
     PROTO,

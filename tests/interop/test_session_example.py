@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.waiting import eventually
 from tests.interop.processes import run
 from tests.interop.programs import ROOT, Unavailable, command

@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.local.ports import PortHolder, port_is_free
+from paxos_rsm.testing.local.ports import PortHolder, port_is_free
 from tests.integration.manual.theatre import theatre_file
 from tests.interop.processes import run, running, wait_for_port
 from tests.interop.programs import ROOT, Unavailable, web_python

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest_asyncio
 
-from paxos_rsm.lab.local import proxy
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local import proxy
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.interop.cases import LARGE_BYTES, SERVICE, body_size, simple_request
 from tests.interop.conftest import Ours
 from tests.interop.processes import running

@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.testing.local.errors import FaultUnavailable
 from tests.compatibility import COMMIT, VERSION
 from tests.integration.deployment.units import skip_without_units
 from tests.integration.manual.bank_folder import Step, edit, write_bank
@@ -227,7 +227,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     expire = (
         f"for name in {SERVERS}: issue(Path('paxos/certs'), name, [name, {computers.addresses}[name]], 0)"
     )
-    imports = "from pathlib import Path; from paxos_rsm.util.tls.certificates import issue"
+    imports = "from pathlib import Path; from paxos_rsm.net.tls.certificates import issue"
     reader.type(f'/opt/paxos-rsm/bin/python -c "{imports}\n{expire}"')
     for name in SERVERS:
         reader.type(f"cp paxos/certs/{name}.* paxos/{name}; sh paxos/{name}/install.sh {name}")

@@ -14,7 +14,7 @@ import pytest
 
 from examples.web import Seats
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.local.ports import PortHolder, port_is_free
+from paxos_rsm.testing.local.ports import PortHolder, port_is_free
 from tests.interop.processes import running, wait_for_port
 from tests.interop.programs import ROOT, web_python
 from tests.support.forms import LONG

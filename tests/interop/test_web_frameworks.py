@@ -5,8 +5,8 @@ import asyncio
 import pytest
 import pytest_asyncio
 
-from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.testing import InProcessCluster
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.interop.processes import run, running, wait_for_port
 from tests.interop.programs import web_python
 

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Self
 
-from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
-from paxos_rsm.wire.codes import RpcError
-from paxos_rsm.wire.metadata import decode_metadata
+from paxos_rsm.net.builtin.channel import Channel, ChannelCall, ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.builtin.metadata import decode_metadata
 from tests.interop.cases import CallEnded, Metadata
 
 __all__ = ["WireClient"]

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import httpx
 
-from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.util.tls.certificates import issue, make_authority
+from paxos_rsm.net.tls.certificates import issue, make_authority
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.waiting import eventually
 from tests.kubernetes.programs import program
 

@@ -9,7 +9,7 @@ from itertools import count, pairwise
 import httpx
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.conftest import MEASURED
 from tests.etcd.backups import saved
 from tests.etcd.etcdctl import etcdctl_at

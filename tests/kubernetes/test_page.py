@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from paxos_rsm._version import RELEASE
-from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.testing.local.errors import FaultUnavailable
 from tests.etcd.real_etcd import HOW_TO_INSTALL, etcd_path, etcd_version
 from tests.integration.deployment.namespaces import Network
 from tests.integration.waiting import eventually

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 import httpx
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.command_line import printed, restore
 from tests.integration.waiting import eventually
 from tests.kubernetes.api_server import TIMEOUT_S, ApiServer

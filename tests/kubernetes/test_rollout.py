@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 import yaml
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.deployment.pods import MANIFEST, Pods
 from tests.integration.services.bank import CLASS, release
 from tests.integration.waiting import eventually

@@ -11,5 +11,5 @@ def package_modules():
     return [
         path.relative_to(ROOT).as_posix()
         for path in sorted((ROOT / PACKAGE).rglob("*.py"))
-        if path.parent.name != "_proto" and path.name not in ("__init__.py", "__main__.py")
+        if path.parent.name != "v1" and path.name not in ("__init__.py", "__main__.py")
     ]

@@ -50,8 +50,8 @@ def test_drift_and_broken_protos_are_told_and_change_nothing(gen_protos, protos,
     assert gen_protos.main(command) == 0
     before = written()
     assert before == {
-        "leaf_pb2.py": "'paxos_rsm._proto.leaf_pb2'",  # no service, so there is no _grpc file
-        "tree_pb2.py": "from paxos_rsm._proto import leaf_pb2 as leaf",
+        "leaf_pb2.py": "'paxos_rsm.v1.leaf_pb2'",  # no service, so there is no _grpc file
+        "tree_pb2.py": "from paxos_rsm.v1 import leaf_pb2 as leaf",
         "tree_pb2_grpc.py": "add_Tree_to_server()",
     }
     assert gen_protos.main([*command, "--check"]) == 0

@@ -70,7 +70,7 @@ def test_the_name_of_a_class_is_unique():
 
 
 def test_no_service_reaches_through_the_replica_handle():
-    """mypy and `.importlinter` keep services to the interface in core/replica/handle.py, except for private names."""
+    """mypy and `.importlinter` keep services to the replica's handle, except for private names."""
     private = re.compile(r"(?:\b|_)(?:replica|timers|admin)\._(?:loop|replica)\b")
     assert private.search("self._replica._loop.writer")
     assert not [

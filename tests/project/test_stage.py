@@ -2,7 +2,7 @@
 
 import asyncio
 
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
 from tests.calls import SessionClient, WatchStream
 from tests.stage import simulated, staged_cluster
 

@@ -11,7 +11,7 @@ import msgspec
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.campaigns.programs import class_versions
 from tests.compatibility.recipes import own_forms

@@ -13,7 +13,7 @@ from types import ModuleType
 import pytest
 
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.compatibility.recipes import READ
 from tests.project.sources import ROOT

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster, server_command
+from paxos_rsm.testing.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import eventually, same_state
 from tests.project.sources import ROOT
 from tests.pythons import PYTHONS

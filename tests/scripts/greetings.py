@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from paxos_rsm.core.transport.handshake import Hello, PeerBook, check_hello
+from paxos_rsm.slot_log.transport.handshake import Hello, PeerBook, check_hello
 from tests.scripts.words import ballot_words
 
 

@@ -2,7 +2,7 @@
 
 from dataclasses import fields
 
-from paxos_rsm.core.paxos.types import Batch, Noop, join_frames
+from paxos_rsm.paxos.types import Batch, Noop, join_frames
 from tests.scripts.patterns import KINDS, parse_ballot
 from tests.scripts.script import ScriptError
 

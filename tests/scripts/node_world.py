@@ -3,17 +3,17 @@
 Each method ``do_...`` is one command. Its argument is the rest of the line.
 """
 
-from paxos_rsm.core.paxos.configuration_changes import AddMember, PromoteMember, RemoveMember, UpdateMember
-from paxos_rsm.core.paxos.messages import Heartbeat
-from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.errors import InvariantViolation
+from paxos_rsm.paxos.configuration_changes import AddMember, PromoteMember, RemoveMember, UpdateMember
+from paxos_rsm.paxos.messages import Heartbeat
+from paxos_rsm.paxos.settings import Settings
 from tests.scripts.greetings import Greetings
 from tests.scripts.handmade import parse_message
 from tests.scripts.patterns import LINK, meant, parse_ballot, parse_patterns
 from tests.scripts.script import ScriptError
 from tests.scripts.watched import Watched
 from tests.scripts.words import ballot_words, members_words, message_words
-from tests.unit.core.paxos.harness import SETTINGS, coming
+from tests.unit.paxos.harness import SETTINGS, coming
 
 PATIENCE = 60
 

@@ -4,8 +4,8 @@ import re
 from dataclasses import dataclass
 from typing import get_args
 
-from paxos_rsm.core.paxos import messages as m
-from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.paxos import messages as m
+from paxos_rsm.paxos.types import Ballot
 from tests.scripts.script import ScriptError
 
 KINDS = {kind.__name__: kind for kind in get_args(m.Message)}

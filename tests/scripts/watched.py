@@ -8,9 +8,9 @@ and how its role changed. Heartbeats without an effect are left out.
 from dataclasses import replace
 from itertools import filterfalse
 
-from paxos_rsm.core.paxos.messages import Heartbeat
-from paxos_rsm.core.paxos.proposer import Phase
-from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, split_frames
+from paxos_rsm.paxos.messages import Heartbeat
+from paxos_rsm.paxos.proposer import Phase
+from paxos_rsm.paxos.types import NO_BALLOT, Batch, split_frames
 from tests.scripts.patterns import meant
 from tests.scripts.script import ScriptError
 from tests.scripts.words import (
@@ -22,7 +22,7 @@ from tests.scripts.words import (
     own_words,
     write_words,
 )
-from tests.unit.core.paxos.harness import Cluster, Host
+from tests.unit.paxos.harness import Cluster, Host
 
 NEVER = 1 << 40
 

@@ -1,14 +1,14 @@
 """Formats messages, writes and entries for the transcripts."""
 
-from paxos_rsm.core.paxos import messages as m
-from paxos_rsm.core.paxos.configuration_changes import (
+from paxos_rsm.paxos import messages as m
+from paxos_rsm.paxos.configuration_changes import (
     AddMember,
     JoinMember,
     PromoteMember,
     RemoveMember,
 )
-from paxos_rsm.core.paxos.ready import WriteAccepted, WriteDecided, WriteDecidedThrough, WritePromise
-from paxos_rsm.core.paxos.types import NO_BALLOT, Batch, ConfigChange, split_frames
+from paxos_rsm.paxos.ready import WriteAccepted, WriteDecided, WriteDecidedThrough, WritePromise
+from paxos_rsm.paxos.types import NO_BALLOT, Batch, ConfigChange, split_frames
 from tests.scripts.script import numbers
 
 

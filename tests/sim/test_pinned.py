@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.lab.checks.workload import KvWorkload
-from paxos_rsm.lab.engine.failure import Broken
-from paxos_rsm.lab.sim.member_run import MemberRun, pin, read_pin
+from paxos_rsm.testing.checks.workload import KvWorkload
+from paxos_rsm.testing.engine.failure import Broken
+from paxos_rsm.testing.protocol_sim.member_run import MemberRun, pin, read_pin
 
 PINNED = Path(__file__).parent / "pinned"
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from paxos_rsm.lab.engine.branches import BranchCounter
-from paxos_rsm.lab.sim.member_run import MemberRun
+from paxos_rsm.testing.engine.branches import BranchCounter
+from paxos_rsm.testing.protocol_sim.member_run import MemberRun
 from tests.support.forms import short_or_long
 
 EVENTS = 5000
@@ -21,7 +21,7 @@ def test_a_seed_is_green(seed):
 @pytest.mark.slow
 @pytest.mark.timeout(0)
 def test_many_leases_make_the_timers_rebuild_a_queue():
-    with BranchCounter(["paxos_rsm.core.replica.timing.timers"]) as counter:
+    with BranchCounter(["paxos_rsm.slot_log.replica.timing.timers"]) as counter:
         (rebuild,) = (name for name in counter.branches if "len(queue.heap)" in name)
         for seed in range(1, 25):
             assert not MemberRun(seed, EVENTS, {"grants": 0.7, "objects": False}).simulate().failure

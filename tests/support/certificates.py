@@ -5,8 +5,8 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from paxos_rsm.util.tls.certificates import _create_certificate, issue, make_authority
-from paxos_rsm.util.tls.tls import Tls
+from paxos_rsm.net.tls.certificates import _create_certificate, issue, make_authority
+from paxos_rsm.net.tls.tls import Tls
 
 HOSTS = ("127.0.0.1", "localhost")
 EXPIRED_DAYS = -0.002

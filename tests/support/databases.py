@@ -2,12 +2,12 @@
 
 from contextlib import closing
 
-from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.etcd.files.bbolt import Database
-from paxos_rsm.etcd.files.etcd_database import DatabaseWriter, read_store
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.machines.kv.access import ROOT
-from paxos_rsm.machines.kv.access_commands import (
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.etcd_files.bbolt import Database
+from paxos_rsm.store.etcd_files.etcd_database import DatabaseWriter, read_store
+from paxos_rsm.store.machine.access import ROOT
+from paxos_rsm.store.machine.access_commands import (
     AddRole,
     AddUser,
     GrantPermission,
@@ -15,9 +15,9 @@ from paxos_rsm.machines.kv.access_commands import (
     Permission,
     SwitchAccessControl,
 )
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.store_snapshot import slices_of
-from paxos_rsm.machines.kv.types import Compact
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.store_snapshot import slices_of
+from paxos_rsm.store.machine.types import Compact
 from tests.campaigns.model import commands as drawn
 
 SERVER = Caller("", 0, is_relayed=True)

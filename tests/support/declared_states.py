@@ -25,8 +25,8 @@ import pydantic
 from google.protobuf.message import Message
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.servicer.state.declared.declaration import declaration_of
-from paxos_rsm.servicer.state.declared.dumps import dump_state, load_state
+from paxos_rsm.services.state.declared.declaration import declaration_of
+from paxos_rsm.services.state.declared.dumps import dump_state, load_state
 from tests.support.protos import compiled
 
 stubs = compiled(

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partialmethod
 
-from paxos_rsm.lab.engine.loop import SimulatedLoop
+from paxos_rsm.testing.engine.loop import SimulatedLoop
 from paxos_rsm.util import tasks
 
 

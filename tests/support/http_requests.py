@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import h11
 
-from paxos_rsm.wire.http1.request_reader import HEAD_BYTES_MAX, RequestReader
+from paxos_rsm.net.builtin.http1.request_reader import HEAD_BYTES_MAX, RequestReader
 
 USUAL = [b"User-Agent: curl/8.5 (a b)", b"accept: */*", b"X_1: a:b", b"Connection: close", b"Upgrade: h2c"]
 UNUSUAL = [

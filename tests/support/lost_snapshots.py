@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxos_rsm.core.transport.transport import Transport
+from paxos_rsm.slot_log.transport.transport import Transport
 from tests.stage import Stage, settle
 
 

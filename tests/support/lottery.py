@@ -11,11 +11,11 @@ import uuid
 from random import choice
 
 from paxos_rsm import logged
-from paxos_rsm._proto.servicer_pb2 import ServiceTerms
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.machines.base import CLOCK, NewForm, Position, Timeout
 from paxos_rsm.machines.seeds import seed_timeouts
-from paxos_rsm.servicer.messages.calls import response_of
+from paxos_rsm.services.messages.calls import response_of
+from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 from tests.support.till import ADD, GET, Entry, call_of, notice_of, stubs
 
 SEED = bytes(range(16))

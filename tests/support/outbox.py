@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
-from paxos_rsm.servicer.machine.service_machine import local_state_of
+from paxos_rsm.services.machine.service_machine import local_state_of
 from tests.support.till import Entry, stubs
 
 

@@ -6,8 +6,8 @@ import uuid
 from paxos_rsm import logged
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
 from paxos_rsm.machines.base import Position, Timeout
-from paxos_rsm.servicer.machine.service_machine import parts_of
-from paxos_rsm.servicer.tasks.attempt import TaskClass
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.services.tasks.attempt import TaskClass
 from tests.support.till import restored
 from tests.support.vault import Box, Order, VaultLog, stubs
 

@@ -45,7 +45,7 @@ def release(proto, code, **attributes):
     Each proto has a separate pool, so that one process can run several versions.
     """
     # Servers of earlier releases import this module, and lack that one.
-    from paxos_rsm.servicer.messages.schema import schema_of
+    from paxos_rsm.services.messages.schema import schema_of
 
     pool, module = _in_new_pool(proto)
     cls = type("Echo", (code, ServiceMachine, module.EchoServicer), attributes)

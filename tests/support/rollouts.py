@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError
 from tests.stage import Stage, staged_cluster, until
 from tests.support.till import ADD, Entry
 

@@ -3,9 +3,9 @@
 import json
 from contextlib import closing
 
-from paxos_rsm.core.datadir.backup_format import BackupHead, write_backup
-from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.grpcio import ServiceMachine
+from paxos_rsm.slot_log.datadir.backup_format import BackupHead, write_backup
+from paxos_rsm.slot_log.wal.files import RealFiles
 from tests.support.till import ADD, AT, Entry, call_of, noticed, stubs
 
 SAVED_AT_MS = 1_700_000_000_000

@@ -14,9 +14,9 @@ from paxos_rsm import logged
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.seeds import seed_timeouts
-from paxos_rsm.servicer.machine.service_machine import parts_of
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY, encode_call, response_of
-from paxos_rsm.wire.codes import StatusError
+from paxos_rsm.net.builtin.codes import StatusError
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY, encode_call, response_of
 from tests.support.protos import compiled
 
 stubs = compiled(

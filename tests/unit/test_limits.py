@@ -7,20 +7,20 @@ from contextlib import AsyncExitStack
 import pytest
 
 from paxos_rsm import Replicated, command
-from paxos_rsm._proto import kv_pb2
 from paxos_rsm.config import Tuning, load_config
-from paxos_rsm.core.paxos.configuration_changes import MEMBERS_MAX
-from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
-from paxos_rsm.core.wal.writer import FULL_BYTES_MAX
 from paxos_rsm.errors import RequestTooLarge
-from paxos_rsm.etcd.gateway.gateway_calls import from_json
-from paxos_rsm.etcd.gateway.gateway_http import STREAM_OBJECT_BYTES_MAX
-from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.net.builtin.codes import StatusCode, StatusError
+from paxos_rsm.net.builtin.limits import KIB, MIB, SMALL_BYTES
+from paxos_rsm.net.builtin.memory_budget import ALLOCATION_BYTES, TOO_MANY, Allocation
+from paxos_rsm.paxos.configuration_changes import MEMBERS_MAX
 from paxos_rsm.server.bootstrap.machine_loading import load_store
 from paxos_rsm.server.client_budget import client_budget
-from paxos_rsm.wire.codes import StatusCode, StatusError
-from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
-from paxos_rsm.wire.memory_budget import ALLOCATION_BYTES, TOO_MANY, Allocation
+from paxos_rsm.server.etcd.gateway.gateway_calls import from_json
+from paxos_rsm.server.etcd.gateway.gateway_http import STREAM_OBJECT_BYTES_MAX
+from paxos_rsm.slot_log.transport.busy_beacon import BUSY_MAX_S
+from paxos_rsm.slot_log.wal.writer import FULL_BYTES_MAX
+from paxos_rsm.store.machine.types import Put
+from paxos_rsm.v1 import kv_pb2
 from tests.stage import simulated, staged, until
 from tests.unit.server.fakes import screen_of
 

@@ -45,8 +45,8 @@ def modules_after(*statements):
 
 
 def test_the_pure_floors_do_not_load_grpc():
-    [loaded] = modules_after("import paxos_rsm.core.paxos.types, paxos_rsm.errors")
-    assert "paxos_rsm.core.paxos.types" in loaded
+    [loaded] = modules_after("import paxos_rsm.paxos.types, paxos_rsm.errors")
+    assert "paxos_rsm.paxos.types" in loaded
     assert not {"grpc", "google.protobuf", "asyncio", "paxos_rsm.client"} & loaded
 
 
@@ -54,7 +54,7 @@ def test_the_pure_floors_do_not_load_grpc():
 def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     """Importing takes time in every program, so rarely used modules are imported on first use."""
     loaded, with_both = modules_after("from paxos_rsm import AsyncClient", "from paxos_rsm import Client")
-    assert {name.rpartition(".")[2] for name in loaded if name.startswith("paxos_rsm._proto.")} == {
+    assert {name.rpartition(".")[2] for name in loaded if name.startswith("paxos_rsm.v1.")} == {
         "access_pb2",  # kv_pb2 imports it
         "kv_pb2",
         "session_pb2",
@@ -63,13 +63,11 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     assert not {f"paxos_rsm.client.{name}" for name in recipes} & loaded
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
-    assert mine == {"client", "rpc", "wire", "_proto", "errors", "util"}
+    assert mine == {"client", "net", "store", "v1", "errors", "util"}
     util = {name.split(".", 2)[2] for name in with_both if name.startswith("paxos_rsm.util.")}
     assert util == {
-        "addresses",
         "arguments",
         "clean_up",
-        "key_ranges",
         "loop_clock",
         "ordered_set",
         "os",

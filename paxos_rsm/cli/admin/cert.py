@@ -7,7 +7,7 @@ import click
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import option, subcommand
 from paxos_rsm.cli.value_types import UserPath, WholeRange
-from paxos_rsm.util.tls.certificates import AUTHORITY, check_names, issue, make_authority
+from paxos_rsm.net.tls.certificates import AUTHORITY, check_names, issue, make_authority
 
 users_option = option(
     "--user NAME",

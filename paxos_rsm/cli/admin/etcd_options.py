@@ -8,7 +8,7 @@ import click
 
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.usage import SectionCommand, needs_value
-from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, summary
+from paxos_rsm.config.etcd_flags import ETCD_FLAGS, summary
 
 SECTION = "Other flags of etcd (also with experimental-, where etcd has that)"
 OPTIONAL_VALUE: dict[str, Any] = {"is_flag": False, "flag_value": "true"}
@@ -70,7 +70,7 @@ def by_flag(parameters: Mapping[str, Any]) -> dict[str, Any]:
 def show_versions(ctx: click.Context, _option: click.Parameter, requested: bool) -> None:
     """Prints the line that scripts for etcd read, and our version."""
     if requested and not ctx.resilient_parsing:
-        from paxos_rsm.etcd.maintenance_service import ETCD_VERSION  # help does not need the server
+        from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION  # help does not need the server
 
         click.echo(f"etcd Version: {ETCD_VERSION}\n{version_line()}", nl=False)
         ctx.exit()

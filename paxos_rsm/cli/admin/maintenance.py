@@ -49,7 +49,7 @@ def disarm_alarms(settings: GlobalOptions) -> None:
     Examples:
       paxos-rsm alarm disarm
     """
-    from paxos_rsm._proto import maintenance_pb2
+    from paxos_rsm.v1 import maintenance_pb2
 
     answer = ask_any(settings, "Maintenance/Alarm", action="GET")
     found = list(answer.alarms)

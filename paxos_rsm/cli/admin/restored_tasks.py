@@ -9,14 +9,14 @@ from itertools import chain
 
 import click
 
-from paxos_rsm.core.datadir.backup_format import Backup, read_slices, write_backup
-from paxos_rsm.core.datadir.restore import copy_backup
-from paxos_rsm.core.wal.files import File
 from paxos_rsm.machines.slices import cut
-from paxos_rsm.servicer.machine.snapshots import MAGIC, join_snapshot, split_snapshot
-from paxos_rsm.servicer.state.declared.calls_type import TASK, methods_in
-from paxos_rsm.servicer.state.declared.document import decode_document, is_declared_dump
-from paxos_rsm.servicer.state.declared.problems import Unloadable
+from paxos_rsm.services.machine.snapshots import MAGIC, join_snapshot, split_snapshot
+from paxos_rsm.services.state.declared.calls_type import TASK, methods_in
+from paxos_rsm.services.state.declared.document import decode_document, is_declared_dump
+from paxos_rsm.services.state.declared.problems import Unloadable
+from paxos_rsm.slot_log.datadir.backup_format import Backup, read_slices, write_backup
+from paxos_rsm.slot_log.datadir.restore import copy_backup
+from paxos_rsm.slot_log.wal.files import File
 from paxos_rsm.util.printable import printable
 
 CHOOSE = (

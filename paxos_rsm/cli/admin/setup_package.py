@@ -6,8 +6,8 @@ from zipfile import BadZipFile, ZipFile
 from zipfile import Path as ZipPath
 
 from paxos_rsm.cli.failures import Failure
+from paxos_rsm.config.checks import check_objects
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings.checks import check_objects
 
 GROUP = "paxos_rsm.objects"
 """The group of entry points."""

@@ -6,10 +6,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import cluster_pb2, maintenance_pb2, watch_pb2
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.answers.ids import HexId, with_hex_ids
 from paxos_rsm.cli.go_strings import quote
+from paxos_rsm.v1 import cluster_pb2, maintenance_pb2, watch_pb2
+from paxos_rsm.v1 import kv_pb2 as pb
 
 PRINTED: dict[type[Message], tuple[str, ...]] = {
     watch_pb2.WatchResponse: ("header", "events"),

@@ -9,10 +9,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm._proto import lease_pb2, watch_pb2
 from paxos_rsm.cli.answers.ids import with_hex_ids
 from paxos_rsm.cli.output import Style
+from paxos_rsm.v1 import kv_pb2 as pb
+from paxos_rsm.v1 import lease_pb2, watch_pb2
 
 ALSO_AS_TEXT = {"key": "key_text", "value": "value_text"}
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.output import Style, escaped, one_line
+from paxos_rsm.v1 import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
+from paxos_rsm.v1 import kv_pb2 as pb
 
 
 def lines(answer: Message, style: Style) -> Iterator[bytes]:

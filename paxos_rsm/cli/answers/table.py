@@ -4,10 +4,10 @@ from collections.abc import Iterable
 
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.answers.simple import lines, member_cells
 from paxos_rsm.cli.output import Style, escaped, print_lines, print_table, text_of
+from paxos_rsm.v1 import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
+from paxos_rsm.v1 import kv_pb2 as pb
 
 MEMBER_COLUMNS = ("id", "status", "name", "peer addrs", "client addrs", "is learner")
 REVISIONS = ("create revision", "mod revision", "version")

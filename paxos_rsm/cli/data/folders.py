@@ -9,7 +9,7 @@ from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import one_line
 from paxos_rsm.errors import ClientError
-from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.store.key_ranges import prefix_end
 from paxos_rsm.util.os import system
 
 if TYPE_CHECKING:

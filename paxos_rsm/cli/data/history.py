@@ -65,8 +65,8 @@ def history(settings: GlobalOptions, key: str, limit: int) -> None:
 
 
 def _as_json(change: PastChange) -> dict[str, Any]:
-    from paxos_rsm._proto.kv_pb2 import KeyValue
     from paxos_rsm.cli.answers.json import plain
+    from paxos_rsm.v1.kv_pb2 import KeyValue
 
     shown = {"revision": change.revision, "kind": change.kind}
     if change.kind == "put":

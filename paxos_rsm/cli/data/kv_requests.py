@@ -14,18 +14,18 @@ from paxos_rsm.cli.options import GlobalOptions
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from paxos_rsm._proto import kv_pb2 as pb
     from paxos_rsm.client import AsyncClient, KeyValue, PutResult, RangeResult
     from paxos_rsm.client.kv.commands import Kind
+    from paxos_rsm.v1 import kv_pb2 as pb
 
 
 async def execute(
     client: "AsyncClient", kind: "Kind", request: Any, *, timeout_s: float | None = None
 ) -> Any:
     """Sends a request to the store, as a query if it only reads. ``request`` is a message, or its fields."""
-    from paxos_rsm._proto import kv_pb2 as pb
     from paxos_rsm.client.kv.commands import open_result
     from paxos_rsm.client.methods.machine_methods import submit_to_store
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     requests: dict[str, Any] = {kind: request}
     command = pb.KvCommand(**requests)
@@ -48,7 +48,7 @@ def run_with_header(settings: GlobalOptions, action: "Callable[[AsyncClient], Aw
     """Calls ``action`` with a client. Returns its answer, with a complete header if that will be printed."""
 
     async def main() -> "Message":
-        from paxos_rsm._proto import kv_pb2 as pb
+        from paxos_rsm.v1 import kv_pb2 as pb
 
         server_header = pb.ResponseHeader()
         asking = asyncio.create_task(complete_header(settings, server_header))  # in parallel, to save time
@@ -70,7 +70,7 @@ def ask_store(settings: GlobalOptions, kind: "Kind", request: Any) -> Any:
 
 
 def key_value_to_pb(kv: "KeyValue") -> "pb.KeyValue":
-    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     return pb.KeyValue(**_fields_of(kv))
 
@@ -87,14 +87,14 @@ def _fields_of(kv: "KeyValue") -> dict[str, Any]:
 
 
 def put_to_pb(result: "PutResult") -> "pb.PutResponse":
-    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     previous = None if result.prev is None else key_value_to_pb(result.prev)
     return pb.PutResponse(header=pb.ResponseHeader(revision=result.revision), prev_kv=previous)
 
 
 def range_to_pb(result: "RangeResult") -> "pb.RangeResponse":
-    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     header = pb.ResponseHeader(revision=result.revision)
     answer = pb.RangeResponse(header=header, more=result.more, count=result.count)

@@ -22,7 +22,7 @@ from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcomma
 from paxos_rsm.cli.output import Style, text_of
 from paxos_rsm.cli.value_types import WholeRange
 from paxos_rsm.errors import LeaseNotFound
-from paxos_rsm.locking.lease_ids import with_lease_id
+from paxos_rsm.store.locking.lease_ids import with_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"
 RENEWALS_PER_TTL = 3
@@ -87,7 +87,7 @@ def revoke(settings: GlobalOptions, lease_ids: tuple[int, ...]) -> None:
 
 async def _revoke(settings: GlobalOptions, lease_ids: tuple[int, ...]) -> list[int]:
     """Revokes the leases in order, and prints each result. Returns the IDs that were not found."""
-    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     header, missing = pb.ResponseHeader(), []
     async with connected(settings) as client:
@@ -160,7 +160,7 @@ def keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
 
 
 async def _keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
-    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.v1 import kv_pb2 as pb
 
     header = pb.ResponseHeader()
     timeout_s = settings.command_timeout_s

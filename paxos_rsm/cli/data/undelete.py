@@ -167,7 +167,7 @@ def _only_deletion(
 
 async def _quota_problem(client: "AsyncClient", keys: Sequence[OldKey], revision: int) -> str:
     """Returns why the keys must not be written, or "". A store at its quota refuses the writes of all clients."""
-    from paxos_rsm.machines.kv.records import RECORD_BYTES
+    from paxos_rsm.store.machine.records import RECORD_BYTES
 
     wanted = [old.kv for old in keys if old.outcome is KeyOutcome.RESTORE]
     needed = sum(len(kv.key) + len(kv.value) + RECORD_BYTES for kv in wanted)
@@ -238,7 +238,7 @@ def _key_text(settings: GlobalOptions, key: bytes) -> str:
 
 
 def _key_json(key: bytes) -> dict[str, Any]:
-    from paxos_rsm._proto.kv_pb2 import KeyValue
     from paxos_rsm.cli.answers.json import plain
+    from paxos_rsm.v1.kv_pb2 import KeyValue
 
     return plain(KeyValue(key=key))

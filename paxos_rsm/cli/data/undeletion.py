@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, TypeVar
 
 from paxos_rsm.cli.data.kv_requests import execute
 from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, LeaseNotFound, RequestTooLarge
-from paxos_rsm.rpc.failures import TooManyOperations
+from paxos_rsm.net.failures import TooManyOperations
 from paxos_rsm.util.structs import mutable, record
 
 if TYPE_CHECKING:
-    from paxos_rsm._proto import kv_pb2
     from paxos_rsm.client import AsyncClient, AsyncWatch, KeyValue
+    from paxos_rsm.v1 import kv_pb2
 
 T = TypeVar("T")
 

@@ -7,11 +7,11 @@ from itertools import compress, groupby
 from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.cli.output import ballot_text, escaped, text_of
-from paxos_rsm.util.key_ranges import ALL_FROM, Span, prefix_end, span
+from paxos_rsm.store.key_ranges import ALL_FROM, Span, prefix_end, span
 from paxos_rsm.util.printable import printable
 
 if TYPE_CHECKING:
-    from paxos_rsm._proto.admin_pb2 import LoggedCommand, LoggedEntry
+    from paxos_rsm.v1.admin_pb2 import LoggedCommand, LoggedEntry
 
 KEY_CHARS_MAX = 200
 """Characters of a key after which the text format shortens it."""

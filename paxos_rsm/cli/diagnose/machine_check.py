@@ -9,19 +9,19 @@ import tempfile
 import time
 from pathlib import Path
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.failures import BadInput, describe
 from paxos_rsm.cli.systemd_unit import as_owner
-from paxos_rsm.core.datadir.dry_files import DryFiles
-from paxos_rsm.core.datadir.owners import check_owners, chown_command, foreign_files
-from paxos_rsm.core.datadir.verify import DirectoryVerdict, verify
-from paxos_rsm.core.replica.checks.forked_logs import FORKED, SEE_FORKS
-from paxos_rsm.core.wal.base import KEEP_BOTH
-from paxos_rsm.core.wal.recovery import LOG_NAME
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
+from paxos_rsm.net.tls.certificates import end_of
 from paxos_rsm.server.monitoring.problems import DISK_FREE_BYTES, REMEDIES, problems_of
+from paxos_rsm.slot_log.datadir.dry_files import DryFiles
+from paxos_rsm.slot_log.datadir.owners import check_owners, chown_command, foreign_files
+from paxos_rsm.slot_log.datadir.verify import DirectoryVerdict, verify
+from paxos_rsm.slot_log.replica.checks.forked_logs import FORKED, SEE_FORKS
+from paxos_rsm.slot_log.wal.base import KEEP_BOTH
+from paxos_rsm.slot_log.wal.recovery import LOG_NAME
 from paxos_rsm.util.os import accounts, file_io, optional_calls, resources
-from paxos_rsm.util.tls.certificates import end_of
+from paxos_rsm.v1 import admin_pb2 as pb
 
 SYNCS = 100
 SYNCS_S = 2.0

@@ -22,7 +22,6 @@ from urllib.parse import quote
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.connect import open_streams
 from paxos_rsm.cli.direct import ask_each
@@ -30,8 +29,9 @@ from paxos_rsm.cli.failures import describe
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.client.transport.endpoints import Endpoint, address_of, endpoints_of_members
 from paxos_rsm.errors import ClientError
-from paxos_rsm.util.addresses import socket_path
+from paxos_rsm.net.addresses import socket_path
 from paxos_rsm.util.os.special_files import is_stream, open_input
+from paxos_rsm.v1 import admin_pb2 as pb
 
 PACKAGES = (
     "grpcio",

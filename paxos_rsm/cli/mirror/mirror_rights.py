@@ -7,8 +7,8 @@ from typing import Any
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
 from paxos_rsm.util.printable import printable
-from paxos_rsm.wire.codes import RpcError, StatusCode
 
 ROOT = "root"
 DIFFERENCES_SHOWN = 10

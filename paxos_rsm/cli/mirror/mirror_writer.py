@@ -14,13 +14,13 @@ from collections import deque
 from itertools import groupby, islice
 from typing import Any
 
-from paxos_rsm._proto.watch_pb2 import Event
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror.mirror_cluster import TOO_MANY_OPERATIONS, MirroredCluster, is_over_a_limit
 from paxos_rsm.cli.mirror.mirror_leases import MirroredLeases
-from paxos_rsm.machines.kv.validation import TXN_DEPTH_MAX
-from paxos_rsm.util.key_ranges import ALL_FROM
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.store.key_ranges import ALL_FROM
+from paxos_rsm.store.machine.validation import TXN_DEPTH_MAX
+from paxos_rsm.v1.watch_pb2 import Event
 
 OPERATIONS_MAX = 128
 """Default of --max-txn-ops, the operations or conditions of a transaction. A nested one has what its parent leaves."""

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import click
 
-from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.cli.admin.snapshot import SlotMissed
 from paxos_rsm.cli.connect import run_for_large_result
 from paxos_rsm.cli.failures import EXIT_UNDECIDED, EXIT_WARNINGS, describe
@@ -18,12 +17,13 @@ from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.cli.state.sources import read_state
 from paxos_rsm.cli.state.users_code import new_machine, running_users_code
 from paxos_rsm.errors import ClientError
-from paxos_rsm.inspection.dumps import dump_in
-from paxos_rsm.inspection.trial import load_saved, upgraded_state
-from paxos_rsm.servicer.state.declared.document import is_declared_dump
-from paxos_rsm.servicer.state.declared.records import UNSET
-from paxos_rsm.util.states.dump_text import change_lines
-from paxos_rsm.util.states.dumps import DumpChange, DumpChangeKind, compare_dumps
+from paxos_rsm.machines.user_code.states.dump_text import change_lines
+from paxos_rsm.machines.user_code.states.dumps import DumpChange, DumpChangeKind, compare_dumps
+from paxos_rsm.services.state.declared.document import is_declared_dump
+from paxos_rsm.services.state.declared.records import UNSET
+from paxos_rsm.testing.inspection.dumps import dump_in
+from paxos_rsm.testing.inspection.trial import load_saved, upgraded_state
+from paxos_rsm.v1.admin_pb2 import StatusResponse
 
 TERMINAL_CHANGES_MAX = 20
 CHECK_WITH_SHOW = "Check the result with --show in place of --diff"

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.cli.admin.snapshot import (
     DUMP_S,
     SlotMissed,
@@ -26,7 +25,8 @@ from paxos_rsm.cli.direct import ask, ask_each, ask_first, without_login
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.cli.options import GlobalOptions
-from paxos_rsm.inspection.saved_state import SEE_STORE_COMMANDS, SavedState, read_backup_at
+from paxos_rsm.testing.inspection.saved_state import SEE_STORE_COMMANDS, SavedState, read_backup_at
+from paxos_rsm.v1.admin_pb2 import StatusResponse
 
 
 async def followers_first(settings: GlobalOptions) -> Sequence[str]:

@@ -11,12 +11,12 @@ from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import one_line, warn
 from paxos_rsm.cli.state.sources import read_state
 from paxos_rsm.cli.state.users_code import new_machine, running_users_code
-from paxos_rsm.inspection.dumps import dump_in
-from paxos_rsm.inspection.pending_calls import with_readable_calls
-from paxos_rsm.inspection.trial import load_saved
-from paxos_rsm.util.states.expressions import evaluate, is_expression
-from paxos_rsm.util.states.outline import state_of
-from paxos_rsm.util.states.show import lines_of_state, lines_of_values
+from paxos_rsm.machines.user_code.states.expressions import evaluate, is_expression
+from paxos_rsm.machines.user_code.states.outline import state_of
+from paxos_rsm.machines.user_code.states.show import lines_of_state, lines_of_values
+from paxos_rsm.testing.inspection.dumps import dump_in
+from paxos_rsm.testing.inspection.pending_calls import with_readable_calls
+from paxos_rsm.testing.inspection.trial import load_saved
 
 TERMINAL_DUMP_BYTES_MAX = 8000
 TERMINAL_LINES_MAX = 200

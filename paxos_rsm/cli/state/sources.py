@@ -12,10 +12,10 @@ from paxos_rsm.cli.output import warn
 from paxos_rsm.cli.state.members import fetch_from_any
 from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogDamaged, SnapshotDamaged
-from paxos_rsm.inspection.dumps import dump_in
-from paxos_rsm.inspection.saved_state import SavedState, read_backup
 from paxos_rsm.machines.version_floor import FIRST_VERSION
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.testing.inspection.dumps import dump_in
+from paxos_rsm.testing.inspection.saved_state import SavedState, read_backup
 from paxos_rsm.util.printable import printable
 from paxos_rsm.util.units import human_bytes
 
@@ -55,8 +55,8 @@ def _summary(saved: SavedState, shown_by: object) -> str:
 def _read_directory(path: Path) -> SavedState:
     """Replaces the advice in a directory's errors, which is meant for a server."""
     # These load the server, which other sources do not need.
-    from paxos_rsm.inspection.data_directory import read_directory
     from paxos_rsm.server.bootstrap.stored_log import open_unchanged
+    from paxos_rsm.testing.inspection.data_directory import read_directory
 
     try:
         with closing(open_unchanged(path)) as directory:

@@ -8,10 +8,10 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.output import print_users_traceback
 from paxos_rsm.cli.state.progress import progress
 from paxos_rsm.errors import ConfigError, MachineFailed
-from paxos_rsm.inspection.saved_state import SEE_STORE_COMMANDS
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import load_machine
+from paxos_rsm.testing.inspection.saved_state import SEE_STORE_COMMANDS
 
 
 def new_machine(name: str) -> StateMachine:

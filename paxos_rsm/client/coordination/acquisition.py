@@ -9,9 +9,9 @@ from typing import TypeVar
 from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, ResourceExhausted
-from paxos_rsm.locking.admission import FIRST
-from paxos_rsm.locking.kept_alive import TRANSIENT
-from paxos_rsm.locking.lock_queue import LockQueue
+from paxos_rsm.store.locking.admission import FIRST
+from paxos_rsm.store.locking.kept_alive import TRANSIENT
+from paxos_rsm.store.locking.lock_queue import LockQueue
 
 T = TypeVar("T")
 

@@ -34,9 +34,9 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.locking.admission import MEMBER
-from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry, shown
-from paxos_rsm.rpc.failures import KeyNotFound
+from paxos_rsm.net.failures import KeyNotFound
+from paxos_rsm.store.locking.admission import MEMBER
+from paxos_rsm.store.locking.queue_entries import entry_key, is_queue_entry, shown
 from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.tasks import start_task
 

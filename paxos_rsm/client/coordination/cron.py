@@ -14,7 +14,7 @@ from paxos_rsm.client.kv.txn import Op
 from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import is_seconds
 from paxos_rsm.util.cron import CronTimes
 

@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Generic, NoReturn, TypeVar
 
-from paxos_rsm._proto.watch_pb2 import WatchCreateRequest
 from paxos_rsm.client.core import running_loop
 from paxos_rsm.client.kv.commands import ALL_KEYS, range_bounds
 from paxos_rsm.client.methods.recipe_client import RecipeClient
@@ -29,11 +28,12 @@ from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watches.subscription import Subscription, WatchEvent
 from paxos_rsm.client.watches.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, Unavailable
-from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.os.forks import after_fork, reset_if_forked
 from paxos_rsm.util.os.steady_clock import steady_s
 from paxos_rsm.util.tasks import start_task
+from paxos_rsm.v1.watch_pb2 import WatchCreateRequest
 
 E = TypeVar("E")
 

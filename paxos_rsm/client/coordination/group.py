@@ -25,8 +25,8 @@ from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.locking.admission import MEMBER
-from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry, shown
+from paxos_rsm.store.locking.admission import MEMBER
+from paxos_rsm.store.locking.queue_entries import entry_key, is_queue_entry, shown
 from paxos_rsm.util.tasks import start_task
 
 LEAVE_S = 1.0

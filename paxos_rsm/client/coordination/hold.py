@@ -22,8 +22,8 @@ from paxos_rsm.client.coordination.hold_machine import (
 from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
-from paxos_rsm.locking.kept_alive import LossEvent, guarded
-from paxos_rsm.locking.lock_queue import gone
+from paxos_rsm.store.locking.kept_alive import LossEvent, guarded
+from paxos_rsm.store.locking.lock_queue import gone
 from paxos_rsm.util.os.forks import reset_if_forked, set_inherited
 from paxos_rsm.util.tasks import start_task
 

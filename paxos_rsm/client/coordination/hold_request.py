@@ -7,8 +7,8 @@ from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument
-from paxos_rsm.locking.admission import FIRST, READING, Admission, unmarked
-from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.store.locking.admission import FIRST, READING, Admission, unmarked
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait, is_seconds
 from paxos_rsm.util.os.process import process_name
 from paxos_rsm.util.printable import printable

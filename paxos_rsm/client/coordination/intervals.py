@@ -18,7 +18,6 @@ from enum import Enum
 from functools import partial
 from typing import NamedTuple
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.locks import AsyncLock
 from paxos_rsm.client.coordination.runner import Runner
@@ -28,10 +27,11 @@ from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
-from paxos_rsm.locking.queue_entries import shown
-from paxos_rsm.rpc.services import path_of
+from paxos_rsm.net.services import path_of
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_flag, is_seconds
 from paxos_rsm.util.clean_up import is_cancelled, result_of
+from paxos_rsm.v1 import admin_pb2 as pb
 
 SLEEP_S_MAX = 60.0
 """Maximum seconds between two readings of the server's clock, which may be set or drift from the local one."""

@@ -18,7 +18,7 @@ from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlo
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument, LeaseLost
-from paxos_rsm.locking.admission import Admission
+from paxos_rsm.store.locking.admission import Admission
 from paxos_rsm.util.arguments import checked_flag
 from paxos_rsm.util.os.forks import reset_if_forked
 

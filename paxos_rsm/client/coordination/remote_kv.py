@@ -3,12 +3,12 @@
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.commands import open_result
 from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.errors import Compacted
-from paxos_rsm.locking.queue_entries import is_queue_entry
+from paxos_rsm.store.locking.queue_entries import is_queue_entry
+from paxos_rsm.v1 import kv_pb2 as pb
 
 
 class RemoteKv:

@@ -26,8 +26,8 @@ from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
-from paxos_rsm.locking.kept_alive import TRANSIENT
-from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.store.locking.kept_alive import TRANSIENT
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import check_callback, is_seconds
 from paxos_rsm.util.clean_up import is_cancelled, without_stray_cancellation
 from paxos_rsm.util.tasks import start_task

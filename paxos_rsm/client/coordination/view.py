@@ -25,7 +25,7 @@ from paxos_rsm.client.methods.recipe_client import RecipeClient
 from paxos_rsm.client.methods.store_methods import StoreMethods
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
-from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.store.locking.queue_entries import shown
 from paxos_rsm.util.arguments import check_callback
 from paxos_rsm.util.clean_up import without_stray_cancellation
 from paxos_rsm.util.os.forks import this_process

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, Literal, TypeAlias
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.client.types import (
     DeleteResult,
@@ -20,10 +19,11 @@ from paxos_rsm.client.types import (
     StrOrBytes,
 )
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.rpc.failures import error_of
+from paxos_rsm.net.failures import error_of
+from paxos_rsm.store.key_ranges import ALL_FROM, prefix_end
 from paxos_rsm.util.arguments import checked_flag, checked_number
-from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
 from paxos_rsm.util.protobuf import DECODE_ERRORS
+from paxos_rsm.v1 import kv_pb2 as pb
 
 SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
 

@@ -3,12 +3,12 @@
 A range without an end stops at the end of the prefix. The key that equals the prefix is not part of the view.
 """
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.commands import to_bytes
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.store.key_ranges import prefix_end
 from paxos_rsm.util.arguments import checked_flag
-from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.v1 import kv_pb2 as pb
 
 NO_END = b"\0"
 EMPTY_KEY = "etcdserver: key is not provided"

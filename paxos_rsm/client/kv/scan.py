@@ -7,12 +7,12 @@ a slow link. The scan then retries with a single key, and keeps its pages small 
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.commands import range_query, range_result
 from paxos_rsm.client.kv.namespace import Namespace
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.v1 import kv_pb2 as pb
 
 PAGE_BYTES = 512 * 1024
 """Intended size of a page: far below gRPC's default limit of 4 MiB."""

@@ -8,12 +8,12 @@ from dataclasses import replace
 from typing import Any
 
 from paxos_rsm.client.transport.endpoints import Endpoint, parse_endpoints
-from paxos_rsm.rpc.failures import INVALID_TOKEN, MAY_SUCCEED_LATER, NO_USER, OLD_REVISION
-from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
-from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.metadata import Metadata
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.net.builtin.metadata import Metadata
+from paxos_rsm.net.failures import INVALID_TOKEN, MAY_SUCCEED_LATER, NO_USER, OLD_REVISION
+from paxos_rsm.net.interface import OutgoingCall, RpcChannel
+from paxos_rsm.net.services import path_of
 
 STATUS = "Admin/Status"
 """Needs no login, which fails without a leader. That is when the status matters most."""
@@ -87,7 +87,7 @@ class _PooledConnection:
             self.channel = Channel(endpoint.address, options)
             self.channel.dialled = endpoint.dialled
         else:
-            from paxos_rsm.rpc.grpcio_channel import GrpcioChannel
+            from paxos_rsm.net.grpcio_channel import GrpcioChannel
 
             limits = replace(options.limits, ping_after_s=silence_s, ping_timeout_s=silence_s)
             self.channel = GrpcioChannel(endpoint.address, endpoint.factory, limits)

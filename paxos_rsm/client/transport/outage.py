@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Sequence
 
-from paxos_rsm.rpc.failures import NO_LOGIN
+from paxos_rsm.net.failures import NO_LOGIN
 
 log = logging.getLogger(__name__)
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from typing import Any
 
-from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm._proto.kv_pb2 import KvCommand, PutRequest
-from paxos_rsm.rpc.services import path_of
+from paxos_rsm.net.services import path_of
 from paxos_rsm.util.varint import tag, varint
+from paxos_rsm.v1 import session_pb2 as pb
+from paxos_rsm.v1.kv_pb2 import KvCommand, PutRequest
 
 SESSION_METHOD = path_of("Session/Stream")
 

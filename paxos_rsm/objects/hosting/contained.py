@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from paxos_rsm.config.definitions import Tuning
 from paxos_rsm.machines.effects import RoundStart
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.hosting import worker
@@ -38,7 +39,6 @@ from paxos_rsm.objects.machine.executor import (
 )
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE_STACK
-from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.os.memory_limit import memory_limit_bytes
 from paxos_rsm.util.tasks import start_task
 

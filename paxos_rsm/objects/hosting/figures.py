@@ -3,12 +3,12 @@
 from collections import deque
 from collections.abc import Mapping
 
-from paxos_rsm.api.figures import MachineFigures, ObjectCalls
-from paxos_rsm.core.replica.handle import ReplicaHandle
+from paxos_rsm.calls.figures import MachineFigures, ObjectCalls
 from paxos_rsm.errors import MachineFailed, Unavailable
 from paxos_rsm.machines.base import VERSION
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 
 RECENT_SAMPLES = 120
 """Number of samples for which a failure is a problem: ten minutes."""

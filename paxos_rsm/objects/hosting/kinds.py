@@ -6,16 +6,16 @@ from contextlib import ExitStack
 
 import msgspec
 
-from paxos_rsm._proto.admin_pb2 import ObjectOverview, StatusResponse
-from paxos_rsm.api.hosting import Hosting, StoreHosting, class_path
-from paxos_rsm.core.datadir.backup_format import STORE_WITH_OBJECTS
-from paxos_rsm.core.replica.handle import ReplicaHandle, StateView
+from paxos_rsm.calls.hosting import Hosting, StoreHosting, class_path
+from paxos_rsm.config.definitions import Tuning
 from paxos_rsm.machines.base import Caller, StateMachine
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.objects.hosting.figures import ObjectFigures
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
-from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.slot_log.datadir.backup_format import STORE_WITH_OBJECTS
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle, StateView
+from paxos_rsm.v1.admin_pb2 import ObjectOverview, StatusResponse
 
 TXN_WITH_CALLS = b"\0\0"
 

@@ -10,9 +10,10 @@ transaction again, and a transaction that was stale ends its round. So no comman
 
 from bisect import bisect_left, insort
 
-from paxos_rsm.machines.kv.records import RECORD_BYTES
-from paxos_rsm.machines.kv.store import MultiVersionStore
-from paxos_rsm.machines.kv.types import (
+from paxos_rsm.store.key_ranges import Span, span
+from paxos_rsm.store.machine.records import RECORD_BYTES
+from paxos_rsm.store.machine.store import MultiVersionStore
+from paxos_rsm.store.machine.types import (
     Command,
     DeleteRange,
     KvError,
@@ -22,7 +23,6 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
-from paxos_rsm.util.key_ranges import Span, span
 
 SPANS_MAX = 16
 """Number of deleted ranges above which every condition ends the round, because each is compared with all of them."""

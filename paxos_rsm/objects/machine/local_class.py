@@ -1,32 +1,14 @@
 """Decides whether the class that this server has loaded may run a logged form, and by which rules."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.machine.forms import Form, class_form
+from paxos_rsm.objects.machine.last_run import LastRun
 from paxos_rsm.objects.machine.logged_form import LoggedForm
 from paxos_rsm.objects.machine.rules import MANUAL, ObjectRules
-from paxos_rsm.util.structs import record
-
-
-@record
-class LastRun:
-    """How a class differs from the one that this server ran before. Only the logs without effects depend on it."""
-
-    title: str = ""
-    """The class, as ``module.Class``."""
-    stopped: bool = False
-    """Whether a snapshot contains every command that the earlier class has executed."""
-    changed: Sequence[str] = ()
-    """The methods and constants that have changed or are gone, as ``module.Class.name``."""
-    added: Collection[str] = ()
-    """The names that the earlier class lacked."""
-    form_number: int | None = None
-    """The hash of the earlier class's form, if it was recorded."""
-    accepts_changes: bool = False
-    """Whether changed commands may replay the log."""
 
 
 class LocalClass:
@@ -52,7 +34,7 @@ class LocalClass:
         """
         if ObjectRules.apply_to(form, self.name) if form else version == NO_VERSION:
             return ObjectRules(self.definition, form)
-        from paxos_rsm.objects.replay.old_rules import OldRules
+        from paxos_rsm.objects.machine.replay.old_rules import OldRules
 
         return OldRules(self.definition, form, version, self.last_run)
 

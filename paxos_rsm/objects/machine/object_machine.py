@@ -653,7 +653,7 @@ class ObjectMachine(RunsRounds):
 
     def _time_out_without_effects(self, timeout: Timeout, at: Position) -> None:
         if timeout.timer == VERSION:
-            from paxos_rsm.objects.replay.old_notices import apply_notice
+            from paxos_rsm.objects.machine.old_notices import apply_notice
 
             apply_notice(self.stored, timeout.armed)
         elif self._is_due(timeout):

@@ -49,7 +49,7 @@ class StoredObject:
         self._decimal_context = getcontext().copy()
         self.quarantine = Quarantine()
         self.has_strict_notice = False
-        """Whether an old log has begun the strict rules (``replay/old_notices.py``)."""
+        """Whether an old log has begun the strict rules (``old_notices.py``)."""
         self.activate(NO_VERSION)
         self._adopt()
         self.journal.checksum = 0  # ignores initial values: a newer class may have more

@@ -31,13 +31,6 @@ from paxos_rsm.errors import ConfigError, MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
 from paxos_rsm.machines.effects import Work
 from paxos_rsm.machines.internal import COLLIDING_LEASE, ENDS_LEASE, ENDS_OBJECT_TIMER, NO_VERSION
-from paxos_rsm.machines.kv.access import OLD_REVISION
-from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
-from paxos_rsm.machines.kv.permission_checks import refusal as denial
-from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
-from paxos_rsm.machines.kv.txn import conditions_hold
-from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
-from paxos_rsm.machines.kv.validation import check, needs_quota
 from paxos_rsm.machines.slices import SliceReader, Slices
 from paxos_rsm.objects.machine.executor import Job
 from paxos_rsm.objects.machine.forecast import Forecast
@@ -46,6 +39,13 @@ from paxos_rsm.objects.machine.operations import DELETE, OPERATION
 from paxos_rsm.objects.machine.rounds import RunsRounds
 from paxos_rsm.objects.machine.snapshots import LENGTH_BYTES, framed
 from paxos_rsm.objects.methods import Outcome, refusal
+from paxos_rsm.store.machine.access import OLD_REVISION
+from paxos_rsm.store.machine.machine import CommandCodec, KeyValueMachine
+from paxos_rsm.store.machine.permission_checks import refusal as denial
+from paxos_rsm.store.machine.store_snapshot import MAGIC_OBJECTS
+from paxos_rsm.store.machine.txn import conditions_hold
+from paxos_rsm.store.machine.types import KvTxnResult, Put, Range, Txn
+from paxos_rsm.store.machine.validation import check, needs_quota
 
 TIMER_BITS = 31
 """The range of an object has 2 ** TIMER_BITS timers."""

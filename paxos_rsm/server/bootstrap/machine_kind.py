@@ -6,13 +6,13 @@ records the kind and the version. Releases up to 0.5.0 drop both, and the next s
 
 import logging
 
-from paxos_rsm.api.hosting import Hosting
-from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.calls.hosting import Hosting
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.kinds import RAW_KINDS, MachineKind, describe_kind
 from paxos_rsm.machines.version_floor import FIRST_VERSION, VersionFloor
 from paxos_rsm.server.bootstrap.code_file import NAME, recorded_raw_class
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
+from paxos_rsm.slot_log.datadir.directory import DataDirectory
 
 log = logging.getLogger(__name__)
 

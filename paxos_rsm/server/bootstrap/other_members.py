@@ -8,12 +8,12 @@ import logging
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from paxos_rsm.util.addresses import is_loopback
+from paxos_rsm.net.addresses import is_loopback
 
 if TYPE_CHECKING:  # workers import this module, too
-    from paxos_rsm.core.datadir.directory import DataDirectory
-    from paxos_rsm.core.paxos.membership import Configuration
-    from paxos_rsm.core.replica.handle import ReplicaHandle
+    from paxos_rsm.paxos.membership import Configuration
+    from paxos_rsm.slot_log.datadir.directory import DataDirectory
+    from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 
 OTHERS_NAME = "others"
 POLL_S = 1.0

@@ -4,11 +4,11 @@ import asyncio
 import os
 
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.datadir.etcd_directory import refuse_etcd_directory
-from paxos_rsm.core.datadir.set_aside import finish_setting_aside
-from paxos_rsm.core.wal.files import FileSystem, names_in, storage_error
 from paxos_rsm.server.bootstrap.joining import identified
 from paxos_rsm.server.bootstrap.substitute import as_substitute
+from paxos_rsm.slot_log.datadir.etcd_directory import refuse_etcd_directory
+from paxos_rsm.slot_log.datadir.set_aside import finish_setting_aside
+from paxos_rsm.slot_log.wal.files import FileSystem, names_in, storage_error
 
 
 async def prepared(config: ServerConfig, files: FileSystem) -> ServerConfig:

@@ -4,20 +4,20 @@ import os
 import secrets
 from pathlib import Path
 
-from paxos_rsm.core.datadir.backup_format import BackupHead
-from paxos_rsm.core.datadir.directory import DataDirectory
-from paxos_rsm.core.datadir.dry_files import DryFiles
-from paxos_rsm.core.datadir.identity import handed_down, read_identity
-from paxos_rsm.core.datadir.owners import check_owners
-from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kinds import RAW_KINDS
 from paxos_rsm.machines.pausing import CodeHistory, LoggedTerms
+from paxos_rsm.paxos.types import Slot
 from paxos_rsm.server.bootstrap.code_file import read_record_of_log, recorded_raw_class
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
 from paxos_rsm.server.bootstrap.machine_kind import check_start
 from paxos_rsm.server.kinds import hosting_of
+from paxos_rsm.slot_log.datadir.backup_format import BackupHead
+from paxos_rsm.slot_log.datadir.directory import DataDirectory
+from paxos_rsm.slot_log.datadir.dry_files import DryFiles
+from paxos_rsm.slot_log.datadir.identity import handed_down, read_identity
+from paxos_rsm.slot_log.datadir.owners import check_owners
 
 
 def open_unchanged(path: Path) -> DataDirectory:

@@ -3,8 +3,8 @@
 from contextlib import suppress
 from weakref import WeakValueDictionary
 
-from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.slot_log.datadir.directory import DataDirectory
 
 # The keys are ``id()``, because machines may be unhashable.
 _running: WeakValueDictionary[int, object] = WeakValueDictionary()

@@ -10,12 +10,12 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.rpc.services import path_of
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.net.builtin.http1.http_responses import Response, error_response, json_response
+from paxos_rsm.net.builtin.inner_channel import OpenChannel
+from paxos_rsm.net.services import path_of
 from paxos_rsm.util.structs import record
-from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.http1.http_responses import Response, error_response, json_response
-from paxos_rsm.wire.inner_channel import OpenChannel
+from paxos_rsm.v1 import admin_pb2 as pb
 
 LOG_ENTRIES_MAX = 50
 """Maximum number of entries in a response of ``/log``."""
@@ -46,6 +46,6 @@ class AdminPages:
 
 
 def _as_json(response_type: type[Message], data: bytes) -> Response:
-    from paxos_rsm.etcd.gateway.gateway_calls import to_json
+    from paxos_rsm.server.etcd.gateway.gateway_calls import to_json
 
     return json_response(to_json(response_type, data))

@@ -23,8 +23,8 @@ from typing import Any
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.machines.kv import access_commands as access
-from paxos_rsm.machines.kv import types as kv
+from paxos_rsm.store.machine import access_commands as access
+from paxos_rsm.store.machine import types as kv
 from paxos_rsm.util.os.home import with_home
 from paxos_rsm.util.os.outputs import AppendedFile
 

@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import nlargest
 from typing import Any, NamedTuple, TypeVar
 
-from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.api.callers.identity import CallOrigin, address_of
-from paxos_rsm.api.kv_codec import decode_command
-from paxos_rsm.machines.kv.types import Txn
-from paxos_rsm.wire.server_call import ServerCall
+from paxos_rsm.calls.callers.identity import CallOrigin, address_of
+from paxos_rsm.net.builtin.server_call import ServerCall
+from paxos_rsm.store.codec import decode_command
+from paxos_rsm.store.machine.types import Txn
+from paxos_rsm.v1 import admin_pb2 as pb
 
 EVERY = 100
 """Average number of requests for one sample."""

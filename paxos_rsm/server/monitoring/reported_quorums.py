@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.quorum import QuorumSizes
 
 
 def votes_needed(statuses: Sequence[Any], voters: int, *, has_leader: bool) -> int:

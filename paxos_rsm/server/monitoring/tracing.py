@@ -4,7 +4,7 @@
 
     caller's span ---- traceparent ----> KV/Put            from the arrival of the request to the end of its response
                                           |- queue
-                                          |- disk          the parts of core/replica/driver/entry_times.py, in order
+                                          |- disk          the parts of slot_log/replica/driver/entry_times.py, in order
                                           |- ...
 
 The spans are made when the request has ended, from times that the server knows anyway. They go to the provider that the
@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING
 
 from paxos_rsm._version import __version__
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.replica.driver.entry_times import Parts
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util.addresses import is_secure
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.addresses import is_secure
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.slot_log.replica.driver.entry_times import Parts
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider

@@ -8,8 +8,8 @@ from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 
+from paxos_rsm.net.builtin.http1.http_responses import Response
 from paxos_rsm.util.os import system
-from paxos_rsm.wire.http1.http_responses import Response
 
 FOLDER = Path(__file__).with_name("ui")
 

@@ -5,8 +5,12 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.api.hosting import MachinePort
-from paxos_rsm.api.methods import Methods
+from paxos_rsm.calls.hosting import MachinePort
+from paxos_rsm.calls.methods import Methods
+from paxos_rsm.net.builtin.http1.origins import Origins
+from paxos_rsm.net.builtin.inner_channel import InnerChannel
+from paxos_rsm.net.builtin.rpc_server import RpcServer
+from paxos_rsm.net.builtin.tls_listener import PortTls
 from paxos_rsm.server.api_services import (
     ApiServices,
     ServerParts,
@@ -19,10 +23,6 @@ from paxos_rsm.server.ports.http_calls import HttpCalls
 from paxos_rsm.server.ports.http_server import HttpServer
 from paxos_rsm.server.ports.listening import client_server
 from paxos_rsm.server.tls.contexts import service_tls
-from paxos_rsm.wire.http1.origins import Origins
-from paxos_rsm.wire.inner_channel import InnerChannel
-from paxos_rsm.wire.rpc_server import RpcServer
-from paxos_rsm.wire.tls_listener import PortTls
 
 if TYPE_CHECKING:
     from paxos_rsm.server.monitoring.metrics import Metrics

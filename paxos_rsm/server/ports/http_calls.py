@@ -4,13 +4,13 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from paxos_rsm.api.hosting import HttpMethods, MachinePort
+from paxos_rsm.calls.hosting import HttpMethods, MachinePort
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.wire.http1.http_responses import Response
-from paxos_rsm.wire.http1.origins import CallerOrigins, Origins
+from paxos_rsm.net.builtin.http1.http_responses import Response
+from paxos_rsm.net.builtin.http1.origins import CallerOrigins, Origins
 
 if TYPE_CHECKING:
-    from paxos_rsm.wire.http1.http_connection import HttpRequest
+    from paxos_rsm.net.builtin.http1.http_connection import HttpRequest
 
 NO_GATEWAY = Response(HTTPStatus.NOT_FOUND, b"The JSON API is turned off (--enable-grpc-gateway).\n")
 NO_GRPC_WEB = Response(

@@ -3,7 +3,8 @@
 ::
 
     client port -- gRPC ----> rpc_server.py
-              \\-- else ----> http_connection.py -- /v3... ------------> the JSON API (etcd/gateway/gateway_http.py)
+              \\-- else ----> http_connection.py -- /v3... ------------> the JSON API
+              (server/etcd/gateway/gateway_http.py)
     --listen-http-urls -----/                  \\-- /health, / ... ---> monitoring.py
                                                \\-- /package.Service/ -> http_calls.py
 
@@ -23,26 +24,26 @@ from http import HTTPStatus
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from paxos_rsm.api.methods import status_of_error
+from paxos_rsm.calls.methods import status_of_error
 from paxos_rsm.config import ports_of
-from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.net.builtin.bind import bind
+from paxos_rsm.net.builtin.http1.http_responses import Response, error_response
+from paxos_rsm.net.builtin.http1.origins import PRIVATE_PATHS, Origins
+from paxos_rsm.net.builtin.inner_channel import OpenChannel
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
+from paxos_rsm.net.builtin.tls_listener import PortTls, TlsListener
+from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.monitoring.monitoring import Monitoring
 from paxos_rsm.server.ports.http_calls import NO_GATEWAY, NO_GRPC_WEB, HttpCalls, is_grpc_web
 from paxos_rsm.server.ports.listening import cannot_listen, highest_for_clients
 from paxos_rsm.util.ordered_set import OrderedSet
 from paxos_rsm.util.structs import mutable
-from paxos_rsm.wire.bind import bind
-from paxos_rsm.wire.http1.http_responses import Response, error_response
-from paxos_rsm.wire.http1.origins import PRIVATE_PATHS, Origins
-from paxos_rsm.wire.inner_channel import OpenChannel
-from paxos_rsm.wire.memory_budget import MemoryBudget
-from paxos_rsm.wire.tls_listener import PortTls, TlsListener
 
 if TYPE_CHECKING:
-    from paxos_rsm.etcd.gateway.gateway_http import JsonApi
-    from paxos_rsm.wire.http1.http_connection import Answer, HttpConnection, HttpRequest
+    from paxos_rsm.net.builtin.http1.http_connection import Answer, HttpConnection, HttpRequest
+    from paxos_rsm.server.etcd.gateway.gateway_http import JsonApi
 
-API_MODULE = "paxos_rsm.etcd.gateway.gateway_http"
+API_MODULE = "paxos_rsm.server.etcd.gateway.gateway_http"
 
 CALLS_END_S = 0.5
 """Seconds for responses in progress to end when the server stops. Their calls were drained before."""
@@ -79,7 +80,7 @@ class HttpServer:
 
     def connect_to(self, answer: "Answer", open_channel: OpenChannel) -> "HttpConnection":
         """Like :meth:`connect`, for a port with other routes and another gRPC server."""
-        from paxos_rsm.wire.http1.http_connection import HttpConnection  # its first import takes 10 ms
+        from paxos_rsm.net.builtin.http1.http_connection import HttpConnection  # its first import takes 10 ms
 
         return HttpConnection(answer, open_channel, self.connections, self.descriptor_max, self._budget)
 

@@ -10,19 +10,19 @@ import logging
 from collections.abc import Iterable
 from dataclasses import replace
 
-from paxos_rsm.api.methods import Methods, status_of_error
+from paxos_rsm.calls.methods import Methods, status_of_error
 from paxos_rsm.config import ServerConfig, ports_of
+from paxos_rsm.config.checks import own_address
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings.checks import own_address
-from paxos_rsm.util.addresses import socket_path
+from paxos_rsm.net.addresses import socket_path
+from paxos_rsm.net.builtin.bind import bind
+from paxos_rsm.net.builtin.limits import SMALL_BYTES, Limits
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
+from paxos_rsm.net.builtin.rpc_server import RpcServer
+from paxos_rsm.net.builtin.server_call import ServerCalls
+from paxos_rsm.net.builtin.socket_end import Fallback
+from paxos_rsm.net.builtin.tls_listener import PortTls
 from paxos_rsm.util.os import resources
-from paxos_rsm.wire.bind import bind
-from paxos_rsm.wire.limits import SMALL_BYTES, Limits
-from paxos_rsm.wire.memory_budget import MemoryBudget
-from paxos_rsm.wire.rpc_server import RpcServer
-from paxos_rsm.wire.server_call import ServerCalls
-from paxos_rsm.wire.socket_end import Fallback
-from paxos_rsm.wire.tls_listener import PortTls
 
 log = logging.getLogger(__name__)
 

@@ -5,8 +5,8 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from paxos_rsm.config.definitions import OPTIONS
 from paxos_rsm.server.shared.messages import Settings
-from paxos_rsm.settings.definitions import OPTIONS
 from paxos_rsm.util.interpreter import is_frozen
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any
 
-from paxos_rsm.settings.definitions import ServerConfig, Tuning
+from paxos_rsm.config.definitions import ServerConfig, Tuning
 
 SOCKET_NAME = "workers"
 

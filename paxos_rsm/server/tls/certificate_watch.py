@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.transport.peer_tls import host_of
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.net.addresses import is_secure, socket_path
+from paxos_rsm.net.tls.tls import Tls, covers, grpcio_files, names_of, own_certificate, revocation_lists
 from paxos_rsm.server.tls.contexts import expanded_path, has_grpcio_tls
-from paxos_rsm.util.addresses import is_secure, socket_path
-from paxos_rsm.util.tls.tls import Tls, covers, grpcio_files, names_of, own_certificate, revocation_lists
+from paxos_rsm.slot_log.transport.peer_tls import host_of
 
 log = logging.getLogger(__name__)
 

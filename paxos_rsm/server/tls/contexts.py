@@ -11,13 +11,13 @@ from functools import partial
 from typing import Any
 
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.transport.log import RepeatLog
-from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.util.addresses import is_secure, socket_path
+from paxos_rsm.net.addresses import is_secure, socket_path
+from paxos_rsm.net.builtin.tls_listener import PortTls
+from paxos_rsm.net.tls.tls import Tls, covers, grpcio_files
+from paxos_rsm.slot_log.transport.log import RepeatLog
+from paxos_rsm.slot_log.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.util.os.home import with_home
-from paxos_rsm.util.tls.tls import Tls, covers, grpcio_files
-from paxos_rsm.wire.tls_listener import PortTls
 
 log = logging.getLogger(__name__)
 
@@ -171,7 +171,7 @@ def expanded_path(text: str) -> str:
 
 def _with_self_signed(files: Tls, config: ServerConfig, name: str, own_urls: Iterable[str]) -> Tls:
     """Makes a certificate in the data directory, a new one at each start. Returns ``files`` with it and its key."""
-    from paxos_rsm.util.tls.certificates import make_self_signed  # needs an extra package
+    from paxos_rsm.net.tls.certificates import make_self_signed  # needs an extra package
 
     directory = config.directory / AUTO_DIRECTORY / name
     for folder in (config.directory, directory.parent, directory):

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from paxos_rsm.lab.engine.failure import SimResult
-from paxos_rsm.lab.sim.simulation import Simulation
+from paxos_rsm.testing.engine.failure import SimResult
+from paxos_rsm.testing.protocol_sim.simulation import Simulation
 from paxos_rsm.testing.simulating.plan import SimulationPlan
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 

@@ -7,10 +7,10 @@ from typing import Any
 from google.protobuf.message import Message
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.servicer import is_service
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
-from paxos_rsm.servicer.messages.calls import CALLER, IDEMPOTENCY_KEY, decode_call, decode_result, encode_call
-from paxos_rsm.servicer.messages.schema import Descriptor, UserMethod, is_map, schema_of
+from paxos_rsm.services import is_service
+from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.services.messages.calls import CALLER, IDEMPOTENCY_KEY, decode_call, decode_result, encode_call
+from paxos_rsm.services.messages.schema import Descriptor, UserMethod, is_map, schema_of
 from paxos_rsm.testing.simulating.drawn_values import ValuePool
 
 DEPTH_MAX = 3

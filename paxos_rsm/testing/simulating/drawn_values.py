@@ -8,7 +8,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from paxos_rsm.servicer.messages.schema import Descriptor, is_map
+from paxos_rsm.services.messages.schema import Descriptor, is_map
 
 REUSE_CHANCE = 0.7
 """Chance that a field gets a remembered value instead of a plain one."""

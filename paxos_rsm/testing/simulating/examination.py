@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from paxos_rsm.servicer import is_service
-from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.services import is_service
+from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.testing.simulating.contract.pending_calls import SCHEDULED_ADVICE
 from paxos_rsm.testing.simulating.failure_report import join_paragraphs, report_failure
 from paxos_rsm.testing.simulating.finding import Finding, PassStatistics

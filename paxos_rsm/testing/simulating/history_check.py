@@ -4,8 +4,8 @@ from collections import Counter
 
 from paxos_rsm.checker import Operation, Verdict, check
 from paxos_rsm.checker.history import Status
-from paxos_rsm.lab.sim.scenario import TICK_UNITS
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.protocol_sim.scenario import TICK_UNITS
 from paxos_rsm.testing.simulating.cluster_run import ClusterRun
 
 CHECK_STEPS = 2_000_000

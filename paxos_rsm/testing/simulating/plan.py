@@ -10,7 +10,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine, declared_codec_of
+from paxos_rsm.services.machine.service_machine import ServiceMachine, declared_codec_of
 from paxos_rsm.testing.service_output import warn_of_unserved
 from paxos_rsm.testing.simulating import arguments
 from paxos_rsm.testing.simulating.drawn_requests import example_calls

@@ -5,9 +5,9 @@ from dataclasses import replace
 from itertools import zip_longest
 from typing import NamedTuple
 
-from paxos_rsm.lab.engine.another_day import OFFSET_S
-from paxos_rsm.servicer import is_service
+from paxos_rsm.services import is_service
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.another_day import OFFSET_S
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.dump_record import dumps_remark
 from paxos_rsm.testing.simulating.contract.shrinking import fewest

@@ -1,11 +1,10 @@
 """The checks that run in this process: each seed in a simulated cluster, and on single machines."""
 
-from paxos_rsm.lab.engine.failure import SimFailure
-from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
-from paxos_rsm.lab.world.workers import AttemptFate
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import check_machine
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.failure import SimFailure
+from paxos_rsm.testing.engine.faults import MEMBER_FAULTS
 from paxos_rsm.testing.simulating.cluster_run import ClusterRun, run_cluster
 from paxos_rsm.testing.simulating.contract.case import Case
 from paxos_rsm.testing.simulating.contract.contract import Contract
@@ -19,6 +18,7 @@ from paxos_rsm.testing.simulating.plan import SimulationPlan
 from paxos_rsm.testing.simulating.process_checks import ProcessChecks
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 from paxos_rsm.testing.simulating.traces import cluster_trace, single_machine_trace
+from paxos_rsm.testing.world.workers import AttemptFate
 
 VAGUE_CHECKS = ("not deterministic", "a restored machine is another")
 """Broken rules for which other processes may show a more precise cause."""

@@ -1,8 +1,8 @@
 """Lets ``simulate`` see a query that writes, although the service takes that change back."""
 
-from paxos_rsm.servicer.machine.observer import CallObserver
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine, local_state_of
-from paxos_rsm.servicer.messages.schema import UserMethod
+from paxos_rsm.services.machine.observer import CallObserver
+from paxos_rsm.services.machine.service_machine import ServiceMachine, local_state_of
+from paxos_rsm.services.messages.schema import UserMethod
 
 
 class QueryWrote(Exception):

@@ -5,15 +5,15 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Literal, TypeVar
 
-from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.engine.failure import Broken
-from paxos_rsm.lab.engine.faults import rng_for
-from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import Caller, Position, StateMachine, Timeout
 from paxos_rsm.machines.failures import users_method
 from paxos_rsm.machines.interfaces import MachineWrapper
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.failure import Broken
+from paxos_rsm.testing.engine.faults import rng_for
+from paxos_rsm.testing.protocol_sim.simulation import Simulation
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.guarded import Guarded, describe_raise, with_notice
 from paxos_rsm.testing.simulating.contract.pending_calls import is_task_command, scheduled_breach

@@ -6,9 +6,9 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from paxos_rsm.servicer.machine.context import ServiceContext
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine, declared_codec_of
-from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.services.machine.context import ServiceContext
+from paxos_rsm.services.machine.service_machine import ServiceMachine, declared_codec_of
+from paxos_rsm.services.messages.schema import schema_of
 
 
 def make_strict(machine: ServiceMachine) -> None:

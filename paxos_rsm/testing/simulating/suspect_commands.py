@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from paxos_rsm.machines.base import Position, StateMachine, Timeout
 from paxos_rsm.machines.interfaces import MachineWrapper
+from paxos_rsm.machines.user_code.determinism import CommandWatcher
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.expiry import expire_all
 from paxos_rsm.testing.simulating.contract.guarded import with_notice
@@ -14,7 +15,6 @@ from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn
 from paxos_rsm.testing.simulating.finding import Finding
 from paxos_rsm.testing.simulating.plan import SimulationPlan, SubjectKind
 from paxos_rsm.testing.suspects import lines_outside_commands
-from paxos_rsm.util.determinism import CommandWatcher
 
 WATCHED_SEEDS = 3
 """Number of seeds whose commands are watched. Watching is slow."""

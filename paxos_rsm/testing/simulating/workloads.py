@@ -8,7 +8,7 @@ from typing import Any
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.bootstrap.machine_loading import is_replicated
-from paxos_rsm.servicer import is_service
+from paxos_rsm.services import is_service
 from paxos_rsm.testing.simulating.drawn_requests import DrawnRequests
 
 

@@ -9,7 +9,7 @@ from contextvars import Context
 from typing import Any
 
 from paxos_rsm.machines.base import CLOCK, Timeout
-from paxos_rsm.servicer.tasks.attempt import TaskClass
+from paxos_rsm.services.tasks.attempt import TaskClass
 from paxos_rsm.testing.tester.agenda import commands_text
 from paxos_rsm.testing.tester.instances import ServiceInstances
 

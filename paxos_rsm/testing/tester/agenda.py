@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from itertools import islice
 
 from paxos_rsm.machines.base import Timeout
-from paxos_rsm.servicer.machine.scheduling.due_commands import BATCH_CALLS
-from paxos_rsm.servicer.machine.scheduling.queues import COMMANDS, QueuedCall
-from paxos_rsm.servicer.machine.scheduling.repetitions import cron_timers
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine, parts_of
-from paxos_rsm.servicer.tasks.attempt import TaskClass
+from paxos_rsm.services.machine.scheduling.due_commands import BATCH_CALLS
+from paxos_rsm.services.machine.scheduling.queues import COMMANDS, QueuedCall
+from paxos_rsm.services.machine.scheduling.repetitions import cron_timers
+from paxos_rsm.services.machine.service_machine import ServiceMachine, parts_of
+from paxos_rsm.services.tasks.attempt import TaskClass
 
 
 class Agenda:

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from paxos_rsm.servicer.callers.channel import ServiceChannel, rpc_error
-from paxos_rsm.servicer.messages import calls
-from paxos_rsm.servicer.messages.schema import schema_of
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.services.callers.channel import ServiceChannel, rpc_error
+from paxos_rsm.services.messages import calls
+from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.testing.tester.instances import ServiceInstances
 from paxos_rsm.testing.tester.link import TesterLink
-from paxos_rsm.wire.codes import StatusCode
 
 __tracebackhide__ = True  # pytest: show the line of the test, because the error is in the service
 

@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from paxos_rsm.servicer.callers.channel import rpc_error, serialized_request
-from paxos_rsm.servicer.messages.calls import NO_RETRY, Metadatum
-from paxos_rsm.servicer.messages.schema import UserMethod
-from paxos_rsm.servicer.unreplicated.callbacks import Callback, run_callbacks
-from paxos_rsm.servicer.unreplicated.link import CANCELLED_BY_METHOD, CallLink
-from paxos_rsm.servicer.unreplicated.run import run_unreplicated
-from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.net.builtin.codes import StatusCode, StatusError
+from paxos_rsm.services.callers.channel import rpc_error, serialized_request
+from paxos_rsm.services.messages.calls import NO_RETRY, Metadatum
+from paxos_rsm.services.messages.schema import UserMethod
+from paxos_rsm.services.unreplicated.callbacks import Callback, run_callbacks
+from paxos_rsm.services.unreplicated.link import CANCELLED_BY_METHOD, CallLink
+from paxos_rsm.services.unreplicated.run import run_unreplicated
 
 __tracebackhide__ = True  # pytest: show the line of the test
 

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from os import PathLike
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.inspection.saved_state import read_backup_at
-from paxos_rsm.inspection.trial import check_same_class
 from paxos_rsm.machines.seeds import SEED_BYTES
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
-from paxos_rsm.servicer.machine.snapshots import snapshot_of_dump, split_snapshot
+from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.services.machine.snapshots import snapshot_of_dump, split_snapshot
+from paxos_rsm.testing.inspection.saved_state import read_backup_at
+from paxos_rsm.testing.inspection.trial import check_same_class
 from paxos_rsm.util.structs import record
 
 

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from prometheus_client.parser import text_string_to_metric_families
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.local.cluster import SERVER_ARGUMENTS, LocalCluster
-from paxos_rsm.rpc.services import method_of
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.services import method_of
+from paxos_rsm.testing.local.cluster import SERVER_ARGUMENTS, LocalCluster
 from tests import calls
 from tests.campaigns.ageing.desk import Desk
 from tests.campaigns.ageing.heap import heap_bytes

@@ -6,15 +6,15 @@ The clock stands still. Instead of timeouts, the search lets elections start at 
 import copy
 from typing import NamedTuple
 
-from paxos_rsm.core.paxos import messages as m
-from paxos_rsm.core.paxos.configuration_changes import RemoveMember
-from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.paxos.node import Node
-from paxos_rsm.core.paxos.quorum import QuorumSizes
-from paxos_rsm.core.paxos.ready import WriteDecided, WriteDecidedThrough
-from paxos_rsm.core.paxos.settings import Settings
-from paxos_rsm.core.paxos.types import ConfigChange
-from paxos_rsm.core.wal.base import Recovered
+from paxos_rsm.paxos import messages as m
+from paxos_rsm.paxos.configuration_changes import RemoveMember
+from paxos_rsm.paxos.membership import Configuration, Member
+from paxos_rsm.paxos.node import Node
+from paxos_rsm.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.ready import WriteDecided, WriteDecidedThrough
+from paxos_rsm.paxos.settings import Settings
+from paxos_rsm.paxos.types import ConfigChange
+from paxos_rsm.slot_log.wal.base import Recovered
 from paxos_rsm.util.structs import record
 
 IDS = 1, 2, 3

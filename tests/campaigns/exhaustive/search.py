@@ -15,8 +15,8 @@ from collections import deque
 from functools import cache
 from typing import NamedTuple
 
-from paxos_rsm.core.paxos import messages as m
 from paxos_rsm.errors import InvariantViolation
+from paxos_rsm.paxos import messages as m
 from tests.campaigns.exhaustive.fingerprint import fingerprint
 from tests.campaigns.exhaustive.member import IDS, Decided, ExploredMember, Granted, Sent
 

@@ -6,7 +6,7 @@ from operator import attrgetter
 
 import pytest
 
-from paxos_rsm.core.paxos.types import Batch, Noop
+from paxos_rsm.paxos.types import Batch, Noop
 from tests.campaigns.exhaustive.fingerprint import UnknownField, fingerprint
 from tests.campaigns.exhaustive.member import Decided, ExploredMember
 from tests.campaigns.exhaustive.scopes import SCOPES

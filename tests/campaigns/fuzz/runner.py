@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
 
-from paxos_rsm.core.paxos.types import join_frames, split_frames
+from paxos_rsm.paxos.types import join_frames, split_frames
 from paxos_rsm.testing.simulating.contract.shrinking import fewest
 from tests.campaigns.fuzz.mutate import blown, edit_fields, mutated
 from tests.campaigns.fuzz.target import Answered, Broken, judge, judge_real

@@ -9,8 +9,8 @@ from typing import Any, Literal
 
 from paxos_rsm.client.coordination.json_values import JsonCodec, TextCodec
 from paxos_rsm.client.coordination.partitions import PartitionMember
-from paxos_rsm.locking.admission import MEMBER
-from paxos_rsm.locking.queue_entries import entry_key
+from paxos_rsm.store.locking.admission import MEMBER
+from paxos_rsm.store.locking.queue_entries import entry_key
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, drawn, require, run
 

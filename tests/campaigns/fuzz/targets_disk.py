@@ -7,13 +7,13 @@ from functools import cache
 from random import Random
 from zlib import crc32
 
-from paxos_rsm._proto import paxos_pb2, storage_pb2
-from paxos_rsm.core.codec.entries import ballot_to_pb, entry_to_pb
-from paxos_rsm.core.datadir.identity import IDENTITY_NAME, Identity, read_identity, write_identity
-from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WriteDecided, WritePromise
-from paxos_rsm.core.paxos.types import join_frames, split_frames
-from paxos_rsm.core.wal.base import Recovered
-from paxos_rsm.core.wal.headers import (
+from paxos_rsm.errors import IdentityMismatch, InvariantViolation, LogDamaged, UnknownEntry
+from paxos_rsm.paxos.ready import Write, WriteAccepted, WriteDecided, WritePromise
+from paxos_rsm.paxos.types import join_frames, split_frames
+from paxos_rsm.slot_log.codec.entries import ballot_to_pb, entry_to_pb
+from paxos_rsm.slot_log.datadir.identity import IDENTITY_NAME, Identity, read_identity, write_identity
+from paxos_rsm.slot_log.wal.base import Recovered
+from paxos_rsm.slot_log.wal.headers import (
     HEADER_BYTES,
     RECORDS_START,
     VERSION,
@@ -23,12 +23,12 @@ from paxos_rsm.core.wal.headers import (
     segment_name,
     segment_sequence,
 )
-from paxos_rsm.core.wal.log_records import PAYLOAD_BYTES_MAX, RecordFormat, Row
-from paxos_rsm.core.wal.payloads import decode_write, encode_write, salvage_header
-from paxos_rsm.core.wal.recovery import read_log
-from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN, SegmentLog
-from paxos_rsm.errors import IdentityMismatch, InvariantViolation, LogDamaged, UnknownEntry
-from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
+from paxos_rsm.slot_log.wal.log_records import PAYLOAD_BYTES_MAX, RecordFormat, Row
+from paxos_rsm.slot_log.wal.payloads import decode_write, encode_write, salvage_header
+from paxos_rsm.slot_log.wal.recovery import read_log
+from paxos_rsm.slot_log.wal.segments import SEGMENT_BYTES_MIN, SegmentLog
+from paxos_rsm.testing.engine.memory import CrashMode, MemoryFiles
+from paxos_rsm.v1 import paxos_pb2, storage_pb2
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, codec, mend_payload, name_target, require
 

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 from google.protobuf import json_format
 
-from paxos_rsm._proto import cluster_pb2, kv_pb2, lease_pb2, watch_pb2
 from paxos_rsm.client.cluster.members import list_members
 from paxos_rsm.client.leases import list_leases, time_to_live
 from paxos_rsm.client.transport.calls import Calls, opened
@@ -16,11 +15,12 @@ from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.transport.stream import LostError
 from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.client.watches.watch_stream import WatchStream
-from paxos_rsm.etcd.gateway.gateway_calls import _parsed, json_objects, message_of, to_json
-from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
-from paxos_rsm.wire.http1.http_connection import BodyTooLarge, HttpConnection
-from paxos_rsm.wire.http1.http_responses import Response
-from paxos_rsm.wire.memory_budget import MemoryBudget
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode, StatusError
+from paxos_rsm.net.builtin.http1.http_connection import BodyTooLarge, HttpConnection
+from paxos_rsm.net.builtin.http1.http_responses import Response
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
+from paxos_rsm.server.etcd.gateway.gateway_calls import _parsed, json_objects, message_of, to_json
+from paxos_rsm.v1 import cluster_pb2, kv_pb2, lease_pb2, watch_pb2
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, require, run, take_with
 from tests.support.http_requests import by_h11, by_reader, cut, drawn_requests

@@ -4,14 +4,14 @@ import json
 from hashlib import sha256
 
 from paxos_rsm.errors import ConfigError, IdentityMismatch, MachineFailed, SnapshotDamaged
-from paxos_rsm.inspection.dumps import dump_in
-from paxos_rsm.inspection.saved_state import read_backup
-from paxos_rsm.lab.engine.memory import MemoryFiles
-from paxos_rsm.util.states.dump_text import change_lines
-from paxos_rsm.util.states.dumps import compare_dumps
+from paxos_rsm.machines.user_code.states.dump_text import change_lines
+from paxos_rsm.machines.user_code.states.dumps import compare_dumps
+from paxos_rsm.testing.engine.memory import MemoryFiles
+from paxos_rsm.testing.inspection.dumps import dump_in
+from paxos_rsm.testing.inspection.saved_state import read_backup
 from tests.campaigns.fuzz.target import Answered, Target, require
 from tests.support.shelves import filled
-from tests.unit.core.datadir.helpers import backup_bytes
+from tests.unit.slot_log.datadir.helpers import backup_bytes
 
 SCALARS = [None, True, 0, 1, -1.5, 1 << 70, float("inf"), "", "a b", "\x1b[2J", "\ud800"]
 CHECKSUM_BYTES = sha256().digest_size

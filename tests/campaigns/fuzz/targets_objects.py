@@ -9,10 +9,8 @@ from random import Random
 from pydantic import BaseModel
 
 from examples.inventory import Inventory
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Position, Timeout
-from paxos_rsm.machines.kv.store_snapshot import split_objects
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.codec.json_places import json_in
 from paxos_rsm.objects.definition import definition_of
@@ -21,6 +19,8 @@ from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.machine.store_snapshot import split_objects
 from paxos_rsm.testing.simulating.drawn_calls import DrawnCalls
 from tests.campaigns.fuzz.target import Answered, Target, require
 from tests.campaigns.fuzz.targets_snapshots import _chunks

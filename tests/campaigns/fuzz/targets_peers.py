@@ -2,20 +2,21 @@
 
 from random import Random
 
-from paxos_rsm._proto import admin_pb2
-from paxos_rsm._proto import paxos_pb2 as pb
-from paxos_rsm.core.codec.entries import entry_from_kind, entry_from_pb, entry_to_kind, entry_to_pb
-from paxos_rsm.core.codec.messages import NUMBER_MAX, MalformedMessage, decode_message, encode_message
-from paxos_rsm.core.paxos.types import ConfigChange, join_frames, split_frames
-from paxos_rsm.core.transport.busy_beacon import decode_alive
-from paxos_rsm.core.transport.describe import (
+from paxos_rsm.errors import ConfigError, RefusedByCluster, UnknownEntry
+from paxos_rsm.paxos.types import ConfigChange, join_frames, split_frames
+from paxos_rsm.server.monitoring.overview import parse_report
+from paxos_rsm.server.monitoring.problems import problems_of
+from paxos_rsm.slot_log.codec.entries import entry_from_kind, entry_from_pb, entry_to_kind, entry_to_pb
+from paxos_rsm.slot_log.codec.messages import NUMBER_MAX, MalformedMessage, decode_message, encode_message
+from paxos_rsm.slot_log.transport.busy_beacon import decode_alive
+from paxos_rsm.slot_log.transport.describe import (
     Description,
     decode_description,
     encode_description,
     join_identity,
 )
-from paxos_rsm.core.transport.handshake import TEXT_CHARS_MAX, PeerBook, Refusal, check_hello
-from paxos_rsm.core.transport.peer_frames import (
+from paxos_rsm.slot_log.transport.handshake import TEXT_CHARS_MAX, PeerBook, Refusal, check_hello
+from paxos_rsm.slot_log.transport.peer_frames import (
     Assembler,
     Cutter,
     decode_frame,
@@ -25,10 +26,9 @@ from paxos_rsm.core.transport.peer_frames import (
     encode_reply,
     pack,
 )
-from paxos_rsm.errors import ConfigError, RefusedByCluster, UnknownEntry
-from paxos_rsm.server.monitoring.overview import parse_report
-from paxos_rsm.server.monitoring.problems import problems_of
 from paxos_rsm.util.protobuf import DECODE_ERRORS
+from paxos_rsm.v1 import admin_pb2
+from paxos_rsm.v1 import paxos_pb2 as pb
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Answered, Target, codec, require
 

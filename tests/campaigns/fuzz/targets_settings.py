@@ -10,11 +10,11 @@ from tempfile import NamedTemporaryFile
 from paxos_rsm import config
 from paxos_rsm.cli.value_types import parse_duration_s
 from paxos_rsm.client.transport.endpoints import parse_endpoints
+from paxos_rsm.config import sources
 from paxos_rsm.errors import ConfigError, InvalidArgument
-from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
-from paxos_rsm.settings import sources
-from paxos_rsm.util.addresses import parse_address
-from paxos_rsm.util.tls.tls import _lists_in
+from paxos_rsm.net.addresses import parse_address
+from paxos_rsm.net.tls.tls import _lists_in
+from paxos_rsm.server.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.util.units import parse_whole
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Target, codec, require

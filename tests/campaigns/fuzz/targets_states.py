@@ -7,9 +7,9 @@ from types import SimpleNamespace
 from zlib import crc32
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.servicer.state.declared.built_in import BUILT_IN
-from paxos_rsm.servicer.state.declared.document import decode_shape, json_bytes
-from paxos_rsm.servicer.state.declared.problems import Unloadable
+from paxos_rsm.services.state.declared.built_in import BUILT_IN
+from paxos_rsm.services.state.declared.document import decode_shape, json_bytes
+from paxos_rsm.services.state.declared.problems import Unloadable
 from tests.campaigns.fuzz.target import Target, require
 from tests.support.declared_states import (
     MigratedTextHolder,

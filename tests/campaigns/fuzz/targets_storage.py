@@ -3,8 +3,9 @@
 import struct
 from zlib import crc32
 
-from paxos_rsm.core.datadir.snapshot_files import SnapshotStore, snapshot_name, snapshot_slot
-from paxos_rsm.core.datadir.snapshot_format import (
+from paxos_rsm.errors import SnapshotDamaged
+from paxos_rsm.slot_log.datadir.snapshot_files import SnapshotStore, snapshot_name, snapshot_slot
+from paxos_rsm.slot_log.datadir.snapshot_format import (
     SnapshotEncoder,
     SnapshotMeta,
     SnapshotScan,
@@ -12,9 +13,8 @@ from paxos_rsm.core.datadir.snapshot_format import (
     encode_header,
     has_end,
 )
-from paxos_rsm.core.wal.start import START_NAME, LogStart, decode_start, write_start
-from paxos_rsm.errors import SnapshotDamaged
-from paxos_rsm.lab.engine.memory import MemoryFiles
+from paxos_rsm.slot_log.wal.start import START_NAME, LogStart, decode_start, write_start
+from paxos_rsm.testing.engine.memory import MemoryFiles
 from tests.campaigns.fuzz import values
 from tests.campaigns.fuzz.target import Target, codec, mend_payload, name_target, require
 

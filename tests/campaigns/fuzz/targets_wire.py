@@ -1,7 +1,7 @@
 """Frames that an end of an HTTP/2 connection sends, to a server and to a client, and header blocks.
 
 An input is a list of frames without their lengths. So an edit changes the content of a frame, not the place where the
-next one begins. ``tests/unit/wire/test_beside_h2.py`` has connections that are cut or damaged anywhere.
+next one begins. ``tests/unit/net/builtin/test_beside_h2.py`` has connections that are cut or damaged anywhere.
 """
 
 import asyncio
@@ -10,23 +10,23 @@ from dataclasses import replace
 
 from hpack import Encoder
 
-from paxos_rsm.core.paxos.types import join_frames, split_frames
-from paxos_rsm.wire.channel import ChannelCall
-from paxos_rsm.wire.codes import RpcError
-from paxos_rsm.wire.header_blocks import HeaderError
-from paxos_rsm.wire.http2 import Connection
-from paxos_rsm.wire.http2_frames import PREFACE, ErrorCode, frame
-from paxos_rsm.wire.http2_streams import Stream
-from paxos_rsm.wire.http_stream import HttpStream
-from paxos_rsm.wire.limits import Limits
-from paxos_rsm.wire.lone_call import _response
-from paxos_rsm.wire.memory_budget import MemoryBudget
-from paxos_rsm.wire.metadata import decode_metadata, decode_timeout
-from paxos_rsm.wire.rpc_stream import prefixed
-from paxos_rsm.wire.server_call import ServerCalls
+from paxos_rsm.net.builtin.channel import ChannelCall
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.builtin.header_blocks import HeaderError
+from paxos_rsm.net.builtin.http2 import Connection
+from paxos_rsm.net.builtin.http2_frames import PREFACE, ErrorCode, frame
+from paxos_rsm.net.builtin.http2_streams import Stream
+from paxos_rsm.net.builtin.http_stream import HttpStream
+from paxos_rsm.net.builtin.limits import Limits
+from paxos_rsm.net.builtin.lone_call import _response
+from paxos_rsm.net.builtin.memory_budget import MemoryBudget
+from paxos_rsm.net.builtin.metadata import decode_metadata, decode_timeout
+from paxos_rsm.net.builtin.rpc_stream import prefixed
+from paxos_rsm.net.builtin.server_call import ServerCalls
+from paxos_rsm.paxos.types import join_frames, split_frames
 from tests.campaigns.fuzz.target import Answered, Target, require, run
-from tests.unit.wire.header_model import ComparedDecoder, similar_blocks
-from tests.unit.wire.helpers import SERVICE, frames
+from tests.unit.net.builtin.header_model import ComparedDecoder, similar_blocks
+from tests.unit.net.builtin.helpers import SERVICE, frames
 
 LIMITS = Limits(
     message_bytes_max=5_000, header_list_bytes_max=4_096, header_block_bytes_max=4_096, streams_max=8

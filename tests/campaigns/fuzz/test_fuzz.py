@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.core.codec.messages import MalformedMessage
-from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.slot_log.codec.messages import MalformedMessage
+from paxos_rsm.store.machine.types import Put
 from tests.campaigns.fuzz import mutate, targets_calls
 from tests.campaigns.fuzz.runner import Failure, check, run_chunk, shrunk
 from tests.campaigns.fuzz.target import Answered, Target, require
@@ -99,21 +99,26 @@ def careless_put(kind, data, at, size):
     [
         (
             "recovery",
-            "core.wal.log_records.RecordFormat.damage",
+            "slot_log.wal.log_records.RecordFormat.damage",
             lambda *_: None,
             "are lost without an error",
         ),
-        ("recovery", "core.wal.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
-        ("recovery", "core.wal.recovery.SEAL_BYTES", 0, "without an error"),
-        ("entry", "core.codec.entries.DECODE_ERRORS", KeyError, "DecodeError"),
-        ("kv-command", "api.kv_codec._plain_operation", careless_put, "the two ways of decoding differ"),
+        (
+            "recovery",
+            "slot_log.wal.log_records.RecordFormat.loss",
+            lambda *_: None,
+            "are lost without an error",
+        ),
+        ("recovery", "slot_log.wal.recovery.SEAL_BYTES", 0, "without an error"),
+        ("entry", "slot_log.codec.entries.DECODE_ERRORS", KeyError, "DecodeError"),
+        ("kv-command", "store.codec._plain_operation", careless_put, "the two ways of decoding differ"),
         (
             "peer-pieces",
-            "core.transport.peer_frames.Assembler.add",
+            "slot_log.transport.peer_frames.Assembler.add",
             lambda self, piece: self._parts.append(piece.data),
             "came back",
         ),
-        ("session-frame", "core.codec.frames.DECODE_ERRORS", KeyError, "DecodeError"),
+        ("session-frame", "slot_log.codec.frames.DECODE_ERRORS", KeyError, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_decoder_is_found(name, where, instead, said, monkeypatch):
@@ -131,15 +136,15 @@ def careless_parse(kind, data):
 @pytest.mark.parametrize(
     ("method", "where", "instead", "said"),
     [
-        ("Watch/Watch", "etcd.watch.watch_service.parse", careless_parse, "DecodeError"),
+        ("Watch/Watch", "server.etcd.watch.watch_service.parse", careless_parse, "DecodeError"),
         (
             "Watch/Watch",
-            "etcd.watch.watch_service._WatchCall._forget",
+            "server.etcd.watch.watch_service._WatchCall._forget",
             lambda *_: None,
             "still stored|not exist",
         ),
-        ("Lease/LeaseKeepAlive", "etcd.keep_alives.parse", careless_parse, "DecodeError"),
-        ("Auth/RoleAdd", "api.methods.parse", careless_parse, "DecodeError"),
+        ("Lease/LeaseKeepAlive", "server.etcd.keep_alives.parse", careless_parse, "DecodeError"),
+        ("Auth/RoleAdd", "calls.methods.parse", careless_parse, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_service_is_found(method, where, instead, said, monkeypatch):

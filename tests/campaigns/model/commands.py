@@ -11,8 +11,9 @@ from random import Random
 
 from hypothesis import strategies as st
 
-from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
-from paxos_rsm.machines.kv.types import (
+from paxos_rsm.store.key_ranges import ALL_FROM
+from paxos_rsm.store.machine.reserve import COMPACTOR_KEY
+from paxos_rsm.store.machine.types import (
     HALVE,
     HALVE_LATER,
     HALVE_ON_WRITE,
@@ -29,7 +30,6 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
     Txn,
 )
-from paxos_rsm.util.key_ranges import ALL_FROM
 
 POOL_SIZE = 3_000
 

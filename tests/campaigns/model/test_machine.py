@@ -9,17 +9,16 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.api.kv_codec import (
+from paxos_rsm.machines.base import Caller, Position, Timeout, Timer
+from paxos_rsm.store.codec import (
     KvCodec,
     encode_command,
     encode_result,
     response_from_bytes,
     result_to_pb,
 )
-from paxos_rsm.lab.checks.kv_reference import ArmedLease, KvReference
-from paxos_rsm.machines.base import Caller, Position, Timeout, Timer
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import (
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.types import (
     BAD_COMMAND,
     NOT_A_QUERY,
     KvError,
@@ -30,12 +29,13 @@ from paxos_rsm.machines.kv.types import (
     Range,
     SetRules,
 )
-from paxos_rsm.machines.kv.validation import is_read_only
+from paxos_rsm.store.machine.validation import is_read_only
+from paxos_rsm.testing.checks.kv_reference import ArmedLease, KvReference
 from paxos_rsm.testing.simulating.contract.shrinking import fewest
 from tests.campaigns.model import commands
 from tests.campaigns.model.commands import DISTANCES, LEASE_IDS, placed
 from tests.support.forms import short_or_long
-from tests.unit.machines.kv.invariants import require_invariants
+from tests.unit.store.machine.invariants import require_invariants
 
 EXAMPLES = int(os.environ.get("MODEL_EXAMPLES", short_or_long(100, 600)))
 FIRST_SEED = int(os.environ.get("MODEL_FIRST_SEED", 0))

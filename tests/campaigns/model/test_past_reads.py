@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.lab.checks.kv_reference import KvReference
-from paxos_rsm.machines.kv import past_counts, store, txn, view
-from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import (
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.key_ranges import ALL_FROM
+from paxos_rsm.store.machine import past_counts, store, txn, view
+from paxos_rsm.store.machine.large_range import LargeRange, LargeTxn
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.types import (
     Compact,
     DeleteRange,
     KvRangeResult,
@@ -21,7 +21,7 @@ from paxos_rsm.machines.kv.types import (
     SortTarget,
     Txn,
 )
-from paxos_rsm.util.key_ranges import ALL_FROM
+from paxos_rsm.testing.checks.kv_reference import KvReference
 from tests.support.forms import short_or_long
 
 SEEDS = int(os.environ.get("MODEL_EXAMPLES", short_or_long(100, 600))) // 5

@@ -95,7 +95,7 @@ def in_time(play, *given):
 
 def play_core(seed):
     """Plays one seed of the protocol's fuzz."""
-    from tests.unit.core.paxos import fuzz
+    from tests.unit.paxos import fuzz
 
     fuzz.play(seed)
     return "", ""
@@ -103,7 +103,7 @@ def play_core(seed):
 
 def play(seed, events, world=MappingProxyType({})):
     """Plays one seed of the simulator."""
-    from paxos_rsm.lab.sim import run_seed
+    from paxos_rsm.testing.protocol_sim import run_seed
 
     result = run_seed(seed, events=events, changes=world)
     return result.failure.message.splitlines()[0] if result.failure else "", result.trace_hash

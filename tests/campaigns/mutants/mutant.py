@@ -25,7 +25,7 @@ class DoesNotApply(Exception):
 
 @dataclass(frozen=True)
 class Edit:
-    """Replaces ``old`` by ``new`` in a function, which ``at`` names: ``"core.paxos.node:Node.tick"``.
+    """Replaces ``old`` by ``new`` in a function, which ``at`` names: ``"paxos.node:Node.tick"``.
 
     Spaces and line breaks in ``old`` match any others. Further lines of ``new`` are indented like the changed one.
     """
@@ -77,11 +77,11 @@ class Mutant(Edit):
     ``also`` has further edits.
 
     ``hash_seeds``: the bug only shows between two processes with different PYTHONHASHSEED. ``core``: the fuzz of
-    the protocol's core finds it (tests/unit/core/paxos/fuzz.py), because the simulator does not play the situation.
+    the protocol's core finds it (tests/unit/paxos/fuzz.py), because the simulator does not play the situation.
     ``program``: this whole program finds it (tests/campaigns/worlds.py), because it is in the server's services or in
-    the client library. ``world``: parameters of all its worlds (fields of lab/sim/scenario.py, rates of faults), for
-    bugs that random worlds rarely trigger. ``tests``: pytest's ids of tests that find it, for what is never simulated.
-    ``fast``: they count only if `make test` runs them.
+    the client library. ``world``: parameters of all its worlds (fields of testing/protocol_sim/scenario.py, rates of
+    faults), for bugs that random worlds rarely trigger. ``tests``: pytest's ids of tests that find it, for what is
+    never simulated. ``fast``: they count only if `make test` runs them.
     """
 
     name: str

@@ -110,9 +110,9 @@ def test_a_planted_bug_is_what_a_fresh_process_imports_and_the_file_stays():
     program = """
 from tests.campaigns.mutants.mutant import DoesNotApply, Mutant, plant
 text = "(members, members // 2 + 1, members // 2 + 1)"
-mutant = Mutant("core.paxos.quorum:QuorumSizes.majority", text, "(members, 1, 1)", "m", "rule 10", "why")
+mutant = Mutant("paxos.quorum:QuorumSizes.majority", text, "(members, 1, 1)", "m", "rule 10", "why")
 plant(mutant)
-from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.quorum import QuorumSizes
 print(QuorumSizes.majority(5))
 try:
     plant(mutant)
@@ -126,7 +126,7 @@ except DoesNotApply as error:
         told = done.stdout.splitlines()
         assert told[0] == "QuorumSizes(members=5, phase1=1, phase2=1)"
         assert "imported already" in told[1]
-    from paxos_rsm.core.paxos.quorum import QuorumSizes
+    from paxos_rsm.paxos.quorum import QuorumSizes
 
     assert QuorumSizes.majority(5).phase1 == 3
 

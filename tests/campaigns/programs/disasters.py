@@ -6,17 +6,17 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 
 from paxos_rsm import AsyncClient, Compacted
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.cli.admin.snapshot import _from_ours
-from paxos_rsm.core.datadir.backup_format import STORE, BackupHead, write_backup
-from paxos_rsm.core.datadir.identity import lineage, read_identity
-from paxos_rsm.core.datadir.restore import restore_directory
 from paxos_rsm.errors import ClientError, DeadlineExceeded
-from paxos_rsm.lab.checks.oracle import Oracle
-from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
-from paxos_rsm.lab.engine.memory import MemoryFiles
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.server.bootstrap.forcing import Survivor
+from paxos_rsm.slot_log.datadir.backup_format import STORE, BackupHead, write_backup
+from paxos_rsm.slot_log.datadir.identity import lineage, read_identity
+from paxos_rsm.slot_log.datadir.restore import restore_directory
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.testing.checks.oracle import Oracle
+from paxos_rsm.testing.engine.disk import DATA_DIRECTORY
+from paxos_rsm.testing.engine.memory import MemoryFiles
 from tests.campaigns.programs.store import draw_tuning, until
 
 PREFIX = "data/"

@@ -5,13 +5,12 @@ Every seed plays all scenes, without other faults. So no member may stop by itse
 
 import asyncio
 
-from paxos_rsm._proto.servicer_pb2 import ServiceTerms
-from paxos_rsm.core.codec.frames import timeouts_frame
-from paxos_rsm.core.replica.kinds.blockage import frames_in
-from paxos_rsm.lab.world.servers import CLIENT_PORT
 from paxos_rsm.machines.base import VERSION, NewForm
 from paxos_rsm.machines.pausing import logged_terms_of
 from paxos_rsm.machines.upgrade import Event, ServicePhase, Switch
+from paxos_rsm.slot_log.codec.frames import frames_in, timeouts_frame
+from paxos_rsm.testing.world.servers import CLIENT_PORT
+from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 from tests.campaigns.programs.journal import finish, idle_client, start_users
 from tests.campaigns.programs.journal_operator import WAIT_S, JournalOperator
 from tests.campaigns.programs.journal_service import (

@@ -7,20 +7,20 @@ from functools import partial
 
 from paxos_rsm.cli.admin.snapshot import _from_ours
 from paxos_rsm.config import Tuning
-from paxos_rsm.core.datadir.backup_format import BackupHead, write_backup
-from paxos_rsm.core.datadir.identity import read_identity
-from paxos_rsm.core.datadir.restore import restore_directory
-from paxos_rsm.lab.checks.oracle import Oracle
-from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.lab.engine.memory import MemoryFiles
-from paxos_rsm.lab.world.program import SEGMENT_BYTES
-from paxos_rsm.lab.world.servers import SimulatedCluster
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.codes import RpcError
 from paxos_rsm.server.kinds import hosting_of
-from paxos_rsm.servicer.machine.execution import RAISED
-from paxos_rsm.servicer.machine.service_machine import local_state_of
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.services.machine.execution import RAISED
+from paxos_rsm.services.machine.service_machine import local_state_of
+from paxos_rsm.slot_log.datadir.backup_format import BackupHead, write_backup
+from paxos_rsm.slot_log.datadir.identity import read_identity
+from paxos_rsm.slot_log.datadir.restore import restore_directory
+from paxos_rsm.testing.checks.oracle import Oracle
+from paxos_rsm.testing.engine.disk import DATA_DIRECTORY
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.testing.engine.memory import MemoryFiles
+from paxos_rsm.testing.world.program import SEGMENT_BYTES
+from paxos_rsm.testing.world.servers import SimulatedCluster
 from tests.campaigns.programs.errands_model import ErrandsModel, WatchedWorkers
 from tests.campaigns.programs.errands_service import (
     CANCELS,

@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import dataclass, field
 from math import inf
 
-from paxos_rsm.lab.world.workers import TIMELY_MAX, SimulatedWorkers
-from paxos_rsm.servicer.machine.service_machine import upgrades_of
+from paxos_rsm.services.machine.service_machine import upgrades_of
+from paxos_rsm.testing.world.workers import TIMELY_MAX, SimulatedWorkers
 from tests.campaigns.programs.errands_service import (
     CONCURRENCY,
     DEBRIS,

@@ -3,8 +3,8 @@
 from importlib import import_module
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.servicer.machine.scheduling.decorators import NEVER_MS
+from paxos_rsm.services.machine.scheduling.decorators import NEVER_MS
+from paxos_rsm.testing.engine.loop import here
 from tests.support.protos import compiled
 
 PROTO = """

@@ -7,10 +7,10 @@ import aiohttp
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.commands import get_of, put_of, range_bounds, range_of, range_request
 from paxos_rsm.client.kv.txn import txn_result
 from paxos_rsm.errors import Unavailable, UnknownOutcome
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.campaigns.programs.store import draw_tuning, judged_load
 
 M = TypeVar("M", bound=Message)

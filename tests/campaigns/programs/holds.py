@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from paxos_rsm import LeaseLost
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.loop import here
 from tests.campaigns.programs.disruptions import AWAY, Disruptions
 from tests.campaigns.programs.leases import Held
 from tests.campaigns.programs.store import draw_tuning, until

@@ -5,16 +5,16 @@ from contextlib import suppress
 from random import Random
 
 from paxos_rsm import AsyncClient, Compare, Op, Tls
-from paxos_rsm._proto import access_pb2, admin_pb2, auth_pb2, paxos_pb2
 from paxos_rsm.client.transport.calls import Calls, ask_one
 from paxos_rsm.client.transport.endpoints import parse_endpoints
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
-from paxos_rsm.lab.local.cluster import STATUS
-from paxos_rsm.lab.world.servers import PEER_PORT
-from paxos_rsm.rpc.failures import NO_USER
-from paxos_rsm.util.key_ranges import prefix_end
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.failures import NO_USER
+from paxos_rsm.store.key_ranges import prefix_end
+from paxos_rsm.testing.local.cluster import STATUS
+from paxos_rsm.testing.world.servers import PEER_PORT
+from paxos_rsm.v1 import access_pb2, admin_pb2, auth_pb2, paxos_pb2
 from tests.campaigns.programs.store import CLIENT_TIMEOUT_S, SESSION_TIMEOUT_S
 
 DENIED = "etcdserver: permission denied"

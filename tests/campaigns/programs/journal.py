@@ -6,10 +6,10 @@ from functools import partial
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.grpcio import ServiceChannel
-from paxos_rsm.servicer.callers.channel import ServiceError
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.services.callers.channel import ServiceError
+from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY
 from tests.campaigns.programs.journal_operator import SERVICE_PORT, JournalOperator
 from tests.campaigns.programs.journal_service import (
     DECLARED_RELEASES,

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.lab.engine.machine import Machine
-from paxos_rsm.lab.world.random_faults import DRIFT
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.testing.engine.machine import Machine
+from paxos_rsm.testing.world.random_faults import DRIFT
 from tests.campaigns.programs.store import client_from, draw_tuning
 
 PREFIX = "leased/"

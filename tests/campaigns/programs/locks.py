@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from paxos_rsm import Compare, Op
 from paxos_rsm.errors import DeadlineExceeded
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.loop import here
 from tests.campaigns.programs.leases import Held
 from tests.campaigns.programs.store import client_from, draw_tuning, until
 

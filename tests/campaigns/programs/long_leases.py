@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 from paxos_rsm.config import Tuning
-from paxos_rsm.core.replica.timing.lease_ages import PRECISION, AgeRules
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseNotFound, Unavailable
-from paxos_rsm.etcd import store_leases
-from paxos_rsm.lab.world.random_faults import DRIFT
+from paxos_rsm.server.etcd import store_leases
+from paxos_rsm.slot_log.replica.timing.lease_ages import PRECISION, AgeRules
+from paxos_rsm.testing.world.random_faults import DRIFT
 from tests.campaigns.programs.store import client_from
 from tests.integration.waiting import until_voter
 

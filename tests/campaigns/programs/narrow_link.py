@@ -3,8 +3,8 @@
 import asyncio
 from random import Random
 
-from paxos_rsm.lab.engine.bandwidth import Bandwidth
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.bandwidth import Bandwidth
+from paxos_rsm.testing.engine.loop import here
 
 TTL_S = 3
 BYTES_PER_S = 125_000, 250_000, 500_000

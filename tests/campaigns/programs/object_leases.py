@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import LeaseLost
-from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.recipes import Semaphore
 from paxos_rsm.testing import World
+from paxos_rsm.testing.engine.loop import here
 from tests.campaigns.programs.store import until
 
 HOLDERS = 4

@@ -13,8 +13,8 @@ from math import inf
 from paxos_rsm import AsyncClient
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import ClientError
-from paxos_rsm.lab.engine.bandwidth import LOSS_AFTER_S, Bandwidth
-from paxos_rsm.lab.world.program import SEGMENT_BYTES
+from paxos_rsm.testing.engine.bandwidth import LOSS_AFTER_S, Bandwidth
+from paxos_rsm.testing.world.program import SEGMENT_BYTES
 from tests.campaigns.programs.store import until
 
 MB = 1_000_000

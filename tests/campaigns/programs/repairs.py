@@ -7,12 +7,12 @@ import uuid
 from datetime import UTC, datetime
 from importlib import import_module
 
-from paxos_rsm.core.replica.checks.repair import STAND_BY_S
 from paxos_rsm.grpcio import ServiceMachine, no_side_effects
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY
+from paxos_rsm.slot_log.replica.checks.repair import STAND_BY_S
+from paxos_rsm.testing.engine.loop import here
 from tests.support.protos import compiled
 
 PROTO = """

@@ -210,7 +210,7 @@ def is_ready(member):
 async def rollout(world, work_s):
     model, draw = JournalModel(world.fail), world.random
     operator = RolloutOperator(world, model)
-    logging.getLogger("paxos_rsm.core.replica.kinds").addHandler(LogWatch(operator))
+    logging.getLogger("paxos_rsm.services.upgrade").addHandler(LogWatch(operator))
     users = start_users(operator)
 
     async def heal_later():

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 
 from paxos_rsm import Compare, LeaseLost, Op
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.loop import here
 from tests.campaigns.programs.disruptions import Disruptions
 from tests.campaigns.programs.store import until
 

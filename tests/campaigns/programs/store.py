@@ -10,11 +10,11 @@ import pytest
 from paxos_rsm import AsyncClient
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import InvalidArgument, RefusedByCluster, Unavailable
-from paxos_rsm.lab.chaos.attribution import attribute
-from paxos_rsm.lab.chaos.observer import Observer
-from paxos_rsm.lab.chaos.recorder import RunRecorder
-from paxos_rsm.lab.chaos.verdict import Evidence, judge, read_everything
-from paxos_rsm.lab.chaos.workload import ChaosLoad, Rates
+from paxos_rsm.testing.chaos.attribution import attribute
+from paxos_rsm.testing.chaos.observer import Observer
+from paxos_rsm.testing.chaos.recorder import RunRecorder
+from paxos_rsm.testing.chaos.verdict import Evidence, judge, read_everything
+from paxos_rsm.testing.chaos.workload import ChaosLoad, Rates
 from tests.integration.waiting import until_voter
 
 PROCESSES = 2

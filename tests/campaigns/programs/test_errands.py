@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.lab.engine.runner import results
+from paxos_rsm.testing.engine.runner import results
 from tests.campaigns.worlds import planned
 
 SITUATIONS = {

@@ -2,8 +2,8 @@
 
 import pytest
 
-from paxos_rsm.lab.engine.runner import results
 from paxos_rsm.machines.upgrade import PauseStep
+from paxos_rsm.testing.engine.runner import results
 from tests.campaigns.programs.journal_service import FIRST, GATED, INCOMPATIBLE, LAST, JournalModel, Line
 from tests.campaigns.worlds import planned
 

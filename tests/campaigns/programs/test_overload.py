@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.engine.campaign import run_campaign
-from paxos_rsm.lab.world.program import program_simulator
-from paxos_rsm.lab.world.program_run import ProgramRun
+from paxos_rsm.testing.engine.campaign import run_campaign
+from paxos_rsm.testing.world.program import program_simulator
+from paxos_rsm.testing.world.program_run import ProgramRun
 from tests.campaigns.programs import overload
 from tests.campaigns.programs.overload import MB, OpenLoopWrites, OverloadScenario, play_scenario, set_limits
 

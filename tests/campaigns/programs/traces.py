@@ -3,7 +3,7 @@
 import json
 import sys
 
-from paxos_rsm.lab.engine.runner import results
+from paxos_rsm.testing.engine.runner import results
 from tests.campaigns.worlds import planned
 
 SEED, WORK_S = 1, 6

@@ -10,13 +10,13 @@ from math import inf
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.lab.world.program import SEGMENT_BYTES
-from paxos_rsm.servicer.machine.execution import RAISED
-from paxos_rsm.servicer.machine.service_machine import parts_of, upgrades_of
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.services.machine.execution import RAISED
+from paxos_rsm.services.machine.service_machine import parts_of, upgrades_of
+from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.testing.world.program import SEGMENT_BYTES
 from tests.support.protos import compiled
 
 PROTO = """

@@ -4,8 +4,8 @@ import asyncio
 import re
 
 from paxos_rsm.errors import InvalidArgument, MachineFailed
-from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
+from paxos_rsm.testing.engine.loop import here
 from tests.campaigns.programs.class_versions import REFUSED_TYPES, draw_versions
 from tests.campaigns.programs.store import CLIENT_TIMEOUT_S, until
 

@@ -11,8 +11,8 @@ from unittest.mock import patch
 from paxos_rsm import Op
 from paxos_rsm.client.watches.watch import AsyncWatch, Leave
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.etcd.watch import watch_service
-from paxos_rsm.etcd.watch.watch_hub import WatchHub
+from paxos_rsm.server.etcd.watch import watch_service
+from paxos_rsm.server.etcd.watch.watch_hub import WatchHub
 from tests.campaigns.programs.store import client_from, draw_tuning, until
 
 PREFIX = "watched/"

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 from itertools import cycle, islice, permutations
 
 from paxos_rsm.client import Compare, Op
-from paxos_rsm.lab.chaos.outcome import Check
+from paxos_rsm.testing.chaos.outcome import Check
 from tests.campaigns.trial.checks import UNRECORDED
 from tests.campaigns.trial.clients import TRANSIENT, patient_client
 from tests.campaigns.trial.users import endpoints_of

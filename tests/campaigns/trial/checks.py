@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from paxos_rsm.checker import Operation
 from paxos_rsm.checker.replayed_store import created_revision
-from paxos_rsm.lab.chaos.outcome import Check
-from paxos_rsm.lab.chaos.verdict import DETAILS_MAX
+from paxos_rsm.testing.chaos.outcome import Check
+from paxos_rsm.testing.chaos.verdict import DETAILS_MAX
 
 UNRECORDED = "trial/"
 """Prefix of the keys whose writes are not in the history, such as those of locks."""

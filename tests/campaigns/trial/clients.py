@@ -8,7 +8,7 @@ from random import Random
 
 from paxos_rsm import errors
 from paxos_rsm.client import AsyncClient, Compare, Op
-from paxos_rsm.lab.bank.accounts import VAULT, Account, Posting
+from paxos_rsm.testing.bank.accounts import VAULT, Account, Posting
 from tests.campaigns.trial.checks import UNRECORDED, Exercise, FencedWrite, SeenChange, WatchRecord
 from tests.campaigns.trial.users import endpoints_of
 

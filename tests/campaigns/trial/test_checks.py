@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm.checker import Operation, Verdict
 from paxos_rsm.checker.revisions import check_revisions
-from paxos_rsm.core.replica.checks.comparison import Difference, StateVerdict, describe_difference
+from paxos_rsm.slot_log.replica.checks.comparison import Difference, StateVerdict, describe_difference
 from tests.campaigns.trial import checks
 from tests.campaigns.trial.checks import Exercise, FencedWrite, SeenChange, WatchRecord
 

@@ -7,11 +7,11 @@ has the data directories of a cluster.
 import tempfile
 from pathlib import Path
 
-from paxos_rsm._proto.servicer_pb2 import ServiceTerms
-from paxos_rsm.inspection.saved_state import read_backup_at
-from paxos_rsm.lab.local.cluster import LocalServer
-from paxos_rsm.servicer.machine.snapshots import split_snapshot
+from paxos_rsm.services.machine.snapshots import split_snapshot
 from paxos_rsm.testing import LocalCluster
+from paxos_rsm.testing.inspection.saved_state import read_backup_at
+from paxos_rsm.testing.local.cluster import LocalServer
+from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 from tests.compatibility.declared.museum import VERSION_1, VERSION_2, call
 from tests.compatibility.servers import continued, pack, servers
 from tests.integration.command_line import ask, printed

@@ -90,7 +90,7 @@ def test_a_short_run_passes_all_checks_and_writes_its_reports(tmp_path, tell):
 LIAR = """
 from pathlib import Path
 
-from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.store.machine.machine import KeyValueMachine
 
 honest, first, asked = KeyValueMachine.begin_query, {}, [0]
 

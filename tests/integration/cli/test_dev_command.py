@@ -1,4 +1,4 @@
-"""``paxos-rsm dev`` with its real processes. tests/unit/dev has the journal, the checks and the stubs."""
+"""``paxos-rsm dev`` with its real processes. tests/unit/cli/dev has the journal, the checks and the stubs."""
 
 import signal
 import socket

@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.config import load_config
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.waiting import eventually
 
 CLIENTS = "--listen-client-urls {client} --advertise-client-urls {client}"

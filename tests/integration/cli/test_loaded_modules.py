@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster, server_command
+from paxos_rsm.testing.local.cluster import LocalCluster, server_command
 from tests.integration.command_line import of, printed
 
 UNNEEDED = {
@@ -16,17 +16,17 @@ UNNEEDED = {
     "grpc",
     "paxos_rsm.checker",
     "paxos_rsm.client",
-    "paxos_rsm.etcd.files.etcd_database",
+    "paxos_rsm.store.etcd_files.etcd_database",
     "paxos_rsm.server.bootstrap.forcing",
-    "paxos_rsm.etcd.gateway.gateway_calls",
-    "paxos_rsm.etcd.gateway.gateway_http",
-    "paxos_rsm.wire.http1.http_connection",
-    "paxos_rsm.lab",
-    "paxos_rsm.core.datadir.restore",
-    "paxos_rsm.core.datadir.verify",
-    "paxos_rsm._proto.servicer_pb2",
-    "paxos_rsm.servicer.messages.schema",
+    "paxos_rsm.server.etcd.gateway.gateway_calls",
+    "paxos_rsm.server.etcd.gateway.gateway_http",
+    "paxos_rsm.net.builtin.http1.http_connection",
     "paxos_rsm.testing",
+    "paxos_rsm.slot_log.datadir.restore",
+    "paxos_rsm.slot_log.datadir.verify",
+    "paxos_rsm.v1.servicer_pb2",
+    "paxos_rsm.objects",
+    "paxos_rsm.services",
     "rich.console",
 }
 
@@ -36,7 +36,7 @@ def test_a_server_imports_no_unneeded_module():
     with LocalCluster(1, command=[python, "-X", "importtime", *arguments]) as cluster:
         (server,) = cluster
         loaded = set(re.findall(r"^import time:.*\| +(\S+)$", server.log(), re.M))
-    assert {"paxos_rsm.server.app", "paxos_rsm.core.wal.writer"} <= loaded
+    assert {"paxos_rsm.server.app", "paxos_rsm.slot_log.wal.writer"} <= loaded
     assert not loaded & UNNEEDED
 
 
@@ -66,7 +66,12 @@ def test_a_plain_get_imports_only_the_fast_path(server):
         ours = {name for name in loaded if name.startswith("paxos_rsm.")}
         assert ours <= {
             *("paxos_rsm.errors", "paxos_rsm.util", "paxos_rsm.util.varint"),
-            *("paxos_rsm.cli", "paxos_rsm.cli.quick", "paxos_rsm.wire", "paxos_rsm.wire.lone_call"),
+            *(
+                "paxos_rsm.cli",
+                "paxos_rsm.cli.quick",
+                "paxos_rsm.net.builtin",
+                "paxos_rsm.net.builtin.lone_call",
+            ),
         }
 
 
@@ -82,8 +87,8 @@ def test_other_commands_load_only_what_they_need(server):
         *(
             "hashlib",
             "paxos_rsm.util.units",
-            "paxos_rsm.settings.definitions",
-            "paxos_rsm.util.tls.tls",
+            "paxos_rsm.config.definitions",
+            "paxos_rsm.net.tls.tls",
             "paxos_rsm.server",
         ),
     }

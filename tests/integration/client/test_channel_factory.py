@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument, Tls
-from paxos_rsm.lab.local.links import CLIENTS
+from paxos_rsm.testing.local.links import CLIENTS
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
 from tests.integration.transports import direct_channel

@@ -1,9 +1,9 @@
 """Reads the data directory of a stopped server without changing it."""
 
-from paxos_rsm.core.datadir.identity import read_identity
-from paxos_rsm.core.wal.files import RealFiles
-from paxos_rsm.core.wal.recovery import read_log
 from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.slot_log.datadir.identity import read_identity
+from paxos_rsm.slot_log.wal.files import RealFiles
+from paxos_rsm.slot_log.wal.recovery import read_log
 
 
 def identity_on_disk(server):

@@ -5,8 +5,8 @@ from contextlib import ExitStack, suppress
 
 import grpc
 
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm._proto.session_pb2 import Read
+from paxos_rsm.v1 import kv_pb2
+from paxos_rsm.v1.session_pb2 import Read
 from tests.integration.raw import Calls, Failed, RawSession
 from tests.integration.waiting import eventually
 

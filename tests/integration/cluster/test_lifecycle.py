@@ -7,7 +7,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from paxos_rsm.lab.local.errors import LocalClusterError
+from paxos_rsm.testing.local.errors import LocalClusterError
 from tests.integration.command_line import ask, printed, restore
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state, status_now
 

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.clients import check_written, writer
 from tests.integration.load import Load
 from tests.integration.processes import check_one_sentence, ended_server

@@ -2,7 +2,7 @@
 
 from contextlib import closing
 
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.command_line import ask
 from tests.integration.waiting import eventually, status_now
 

@@ -4,9 +4,9 @@ import asyncio
 
 import grpc
 
-from paxos_rsm.core.transport.handshake import LEVEL
 from paxos_rsm.grpcio import paxos_pb2 as pb
 from paxos_rsm.grpcio import paxos_pb2_grpc
+from paxos_rsm.slot_log.transport.handshake import LEVEL
 from tests.integration.clients import client_at
 from tests.integration.transports import direct_channel, on_both_transports
 

@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from paxos_rsm import Client, Unavailable
-from paxos_rsm.etcd.rights import REPORTS
+from paxos_rsm.server.etcd.rights import REPORTS
 from tests.integration.command_line import said
 from tests.integration.raw import METHODS, Calls, path_of, request_of
 from tests.integration.waiting import TIMEOUT_S, eventually, status_of

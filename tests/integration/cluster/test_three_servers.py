@@ -11,8 +11,8 @@ from contextlib import ExitStack
 import pytest
 
 from paxos_rsm import DeadlineExceeded, Unavailable, UnknownOutcome
-from paxos_rsm.api.kv_codec import encode_command
-from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.store.codec import encode_command
+from paxos_rsm.store.machine.types import Put
 from tests.integration.clients import at_each_server, check_written, client_at, writer
 from tests.integration.cluster.queued_reads import QueuedReads
 from tests.integration.load import Load

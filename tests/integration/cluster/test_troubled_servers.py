@@ -1,6 +1,6 @@
 """Three servers that get invalid bytes, are damaged, restarted and killed. Most tests share them.
 
-The requests that etcd's services refuse are in ``tests/unit/etcd``.
+The requests that etcd's services refuse are in ``tests/unit/server/etcd``.
 """
 
 import itertools
@@ -10,7 +10,7 @@ from random import Random
 import grpc
 import pytest
 
-from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.paxos.types import Ballot
 from tests.integration.clients import at_each_server, cas_counter, check_count, client_at
 from tests.integration.cluster.disks import identity_on_disk, log_on_disk, segments_of
 from tests.integration.load import Load

@@ -8,7 +8,7 @@ so nothing is left when the tests end in any way.
 import shutil
 import subprocess
 
-from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.testing.local.errors import FaultUnavailable
 
 NAMESPACES = "--net", "--mount"
 SUBNET = "127.1.0"

@@ -9,8 +9,8 @@ import yaml
 from click.testing import CliRunner
 
 from paxos_rsm.cli.app import cli
-from paxos_rsm.lab.local.cluster import LocalServer
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.cluster import LocalServer
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.certificates import HOSTS, Authority

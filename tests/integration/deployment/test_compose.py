@@ -15,10 +15,10 @@ import pytest
 import yaml
 
 from paxos_rsm.config import OPTIONS, load_config
-from paxos_rsm.lab.local.errors import FaultUnavailable
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.config.open_ports import refuse_open_ports
 from paxos_rsm.server.systemd import BLOCKED_STOP_S
-from paxos_rsm.settings.open_ports import refuse_open_ports
+from paxos_rsm.testing.local.errors import FaultUnavailable
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.command_line import command, environment
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.containerfiles import instructions

@@ -14,9 +14,9 @@ import pytest
 import yaml
 
 from paxos_rsm.config import OPTIONS
-from paxos_rsm.lab.local.cluster import server_command
-from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.server.systemd import BLOCKED_STOP_S
+from paxos_rsm.testing.local.cluster import server_command
+from paxos_rsm.testing.local.errors import FaultUnavailable
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.namespaces import Network
 from tests.integration.deployment.pods import MANIFEST, Pods

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from paxos_rsm.config import OPTIONS, load_config
-from paxos_rsm.core.transport.busy_beacon import BUSY_MAX_S
+from paxos_rsm.net.tls.certificates import issue
 from paxos_rsm.server.systemd import PINGS
-from paxos_rsm.util.tls.certificates import issue
+from paxos_rsm.slot_log.transport.busy_beacon import BUSY_MAX_S
 from tests.integration.conftest import ROOT
 from tests.integration.manual.theatre import theatre_file
 from tests.integration.waiting import TIMEOUT_S, eventually

@@ -13,9 +13,9 @@ import pytest
 
 from paxos_rsm import Client, Tls
 from paxos_rsm.errors import CommandFailed
+from paxos_rsm.net.tls.certificates import issue, make_authority
 from paxos_rsm.testing import PortHolder
 from paxos_rsm.util.os import optional_calls
-from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.containerfiles import instructions
 from tests.integration.deployment.units import Host, settings_of

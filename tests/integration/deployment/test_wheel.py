@@ -14,8 +14,8 @@ import pytest
 from packaging.requirements import Requirement
 
 from paxos_rsm._version import RELEASE, __version__
-from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.testing import PortHolder
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.conftest import ROOT
 from tests.integration.manual.reader import Reader
 from tests.support.forms import long_only

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.conftest import ROOT
 
 

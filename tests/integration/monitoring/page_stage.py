@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.clients import client_at
 from tests.integration.monitoring.browser import CHROMIUM, Browser
 from tests.integration.waiting import eventually

@@ -10,7 +10,7 @@ import urllib.request
 import pytest
 import yaml
 
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.testing.local.ports import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.monitoring.etcd_series import ETCD_SERIES
 from tests.integration.raw import Calls

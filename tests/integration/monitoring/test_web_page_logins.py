@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPSConnection
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.store.key_ranges import prefix_end
 from tests.integration.clients import DEADLINE_S
 from tests.integration.monitoring.page_stage import BROWSER_MARKS
 from tests.integration.monitoring.tls_tunnel import tls_tunnel

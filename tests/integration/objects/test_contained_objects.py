@@ -14,11 +14,11 @@ import pytest
 
 from paxos_rsm import AsyncClient, Compare, Op
 from paxos_rsm.errors import CommandFailed
-from paxos_rsm.lab import chaos
-from paxos_rsm.lab.chaos.workload import Rates
-from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
 from paxos_rsm.objects.methods import RETURNED
+from paxos_rsm.testing import chaos
+from paxos_rsm.testing.chaos.workload import Rates
+from paxos_rsm.testing.local.cluster import LocalCluster
 from tests.integration.bad_calls import FIELDS, Risky, Uncopyable, Unloadable, descendants, is_running
 from tests.integration.clients import DEADLINE_S
 from tests.integration.waiting import eventually, same_state, status_now
@@ -265,7 +265,7 @@ def test_chaos_with_killed_executors_is_linearizable(monkeypatch, tmp_path, tell
         if now.phase == "waiting for the last answers":
             stop.set()
 
-    monkeypatch.setattr("paxos_rsm.lab.chaos.run.LocalCluster", WithKiller)
+    monkeypatch.setattr("paxos_rsm.testing.chaos.run.LocalCluster", WithKiller)
     rates = Rates(keys=12, transactions=40, counter=1, once=1, probes=5)
     settings = chaos.ChaosSettings(
         plan, tmp_path, "", rates, allow_missing=True, missing=chaos.missing_needs()

@@ -22,7 +22,7 @@ TRACED = []
 sys.addaudithook(lambda event, _: TRACED.append(event) if event in ("sys.settrace", "sys.setprofile") else None)
 
 def unwanted():
-    return TRACED + [name for name in sys.modules if name.startswith("paxos_rsm.objects.replay")]
+    return TRACED + [name for name in sys.modules if "machine.replay" in name or ".old_" in name]
 
 class Bell(Replicated):
     rings: int = 0

@@ -1,17 +1,17 @@
 """Thousands of calls at the same time. All are answered, and no connection is closed.
 
-``unit/wire/test_limits.py`` shows that the limits allow more.
+``unit/net/builtin/test_limits.py`` shows that the limits allow more.
 """
 
 import asyncio
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2, watch_pb2
 from paxos_rsm.client import AsyncClient
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.rpc_stream import prefixed
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.net.builtin.rpc_stream import prefixed
+from paxos_rsm.v1 import kv_pb2, watch_pb2
 from tests.support.forms import short_or_long
 
 PUT, WATCH = "/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"

@@ -12,19 +12,27 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2, session_pb2
-from paxos_rsm.api.kv_codec import encode_command
 from paxos_rsm.config import ServerConfig, Tuning
-from paxos_rsm.core.transport.options import TransportOptions
-from paxos_rsm.etcd.watch.watch_hub import HubWatch
-from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.machines.kv.types import Put, Range
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.net.builtin.header_blocks import encode_fields
+from paxos_rsm.net.builtin.http2_frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    PREFACE,
+    SETTINGS,
+    frame,
+)
+from paxos_rsm.net.builtin.http2_streams import Stream
 from paxos_rsm.server.app import Server
-from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.header_blocks import encode_fields
-from paxos_rsm.wire.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, frame
-from paxos_rsm.wire.http2_streams import Stream
+from paxos_rsm.server.etcd.watch.watch_hub import HubWatch
+from paxos_rsm.slot_log.transport.options import TransportOptions
+from paxos_rsm.store.codec import encode_command
+from paxos_rsm.store.machine.types import Put, Range
+from paxos_rsm.testing.local.ports import PortHolder
+from paxos_rsm.v1 import kv_pb2, session_pb2
 from tests.calls import RawStream, SessionClient, WatchStream, call, stream
 from tests.stage import CHANNEL, until
 from tests.support.certificates import Authority

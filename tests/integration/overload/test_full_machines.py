@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm import Client
 from paxos_rsm.errors import ClientError
-from paxos_rsm.lab.local.cluster import server_command
+from paxos_rsm.testing.local.cluster import server_command
 from tests.integration.waiting import eventually
 
 DESCRIPTORS = 256

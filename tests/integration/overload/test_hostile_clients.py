@@ -1,7 +1,7 @@
 """Clients that try to use as much memory and processor time as possible. Other clients must still be served.
 
 Each flood ends soon after the limit that it exceeds, because a slow server may not reach the limit.
-``unit/wire/test_hostile_peers.py`` tests the limits one by one.
+``unit/net/builtin/test_hostile_peers.py`` tests the limits one by one.
 """
 
 import asyncio
@@ -15,12 +15,11 @@ from struct import pack
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm.settings.definitions import Tuning
-from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.header_blocks import encode_field, encode_fields
-from paxos_rsm.wire.http2 import Connection
-from paxos_rsm.wire.http2_frames import (
+from paxos_rsm.config.definitions import Tuning
+from paxos_rsm.net.builtin.channel import Channel
+from paxos_rsm.net.builtin.header_blocks import encode_field, encode_fields
+from paxos_rsm.net.builtin.http2 import Connection
+from paxos_rsm.net.builtin.http2_frames import (
     CONTINUATION,
     DATA,
     END_HEADERS,
@@ -33,8 +32,9 @@ from paxos_rsm.wire.http2_frames import (
     SETTINGS,
     frame,
 )
-from paxos_rsm.wire.limits import Limits
-from paxos_rsm.wire.rpc_stream import RpcStream, prefixed
+from paxos_rsm.net.builtin.limits import Limits
+from paxos_rsm.net.builtin.rpc_stream import RpcStream, prefixed
+from paxos_rsm.v1 import kv_pb2
 
 PUT, RANGE, WATCH = (f"/etcdserverpb.{name}" for name in ("KV/Put", "KV/Range", "Watch/Watch"))
 MIB = 1024 * 1024

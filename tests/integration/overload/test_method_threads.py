@@ -7,8 +7,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from paxos_rsm.lab.local.cluster import server_command
-from paxos_rsm.wire.limits import KIB, MIB
+from paxos_rsm.net.builtin.limits import KIB, MIB
+from paxos_rsm.testing.local.cluster import server_command
 from tests.integration.services.bank import CHANNEL_OPTIONS
 from tests.integration.waiting import TIMEOUT_S, status_now
 from tests.support.desk import BusyDesk, DeskStub, Slip

@@ -13,8 +13,8 @@ import pytest
 from h2.connection import H2Connection
 from h2.settings import SettingCodes
 
-from paxos_rsm.lab.local.cluster import server_command
-from paxos_rsm.wire.limits import KIB, MIB
+from paxos_rsm.net.builtin.limits import KIB, MIB
+from paxos_rsm.testing.local.cluster import server_command
 from tests.integration.services.service_ports import add_service_ports
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.parcels import COUNT, SEND, Parcels

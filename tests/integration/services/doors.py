@@ -3,8 +3,8 @@
 from contextlib import asynccontextmanager
 
 from paxos_rsm import ServerConfig
-from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.channel import Channel, ChannelOptions
+from paxos_rsm.net.builtin.codes import RpcError
 from tests.integration.waiting import TIMEOUT_S
 from tests.support.certificates import Authority
 from tests.support.till import ADD, Entry

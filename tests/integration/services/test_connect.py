@@ -13,7 +13,7 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 
 from paxos_rsm import Server, ServerConfig
-from paxos_rsm.servicer.port import http_port as connect
+from paxos_rsm.services.port import http_port as connect
 from paxos_rsm.testing import PortHolder
 from tests.stage import until
 from tests.support.parcels import COUNT, FOLLOW, SEND, UPLOAD, Parcel, Parcels, drawn_parcel

@@ -7,7 +7,7 @@ from itertools import count, islice
 import pytest
 
 from examples.sqlite import sql
-from paxos_rsm.servicer.messages.calls import encode_call
+from paxos_rsm.services.messages.calls import encode_call
 from tests.integration.command_line import ask
 from tests.integration.comparisons import check_no_finding, gauges, get, wait_for_comparison
 from tests.integration.services import bank

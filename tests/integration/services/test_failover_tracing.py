@@ -10,7 +10,7 @@ from opentelemetry.instrumentation.grpc.grpcext import intercept_channel
 from opentelemetry.sdk.trace import TracerProvider
 
 from paxos_rsm.grpcio import FailoverChannel
-from paxos_rsm.servicer.messages.calls import IDEMPOTENCY_KEY, SHORT_ATTEMPT
+from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY, SHORT_ATTEMPT
 from tests.integration.services.bank import CHANNEL_OPTIONS
 from tests.support.desk import DeskStub, Slip, stubs
 
@@ -60,8 +60,8 @@ def traced(request):
         return asyncio.run(call_async(*arguments, **options))
 
     with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(2) as pool:
-        patch.setattr("paxos_rsm.servicer.callers.failover.FIRST_ATTEMPT_S", 10)
-        patch.setattr("paxos_rsm.servicer.callers.failover.PAUSE_S", 0)
+        patch.setattr("paxos_rsm.services.callers.failover.FIRST_ATTEMPT_S", 10)
+        patch.setattr("paxos_rsm.services.callers.failover.PAUSE_S", 0)
         server = grpc.server(pool)
         stubs.add_DeskServicer_to_server(flaky, server)
         address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"

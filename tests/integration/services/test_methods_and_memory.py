@@ -7,9 +7,9 @@ import httpx
 import pytest
 
 from paxos_rsm.config import Tuning
-from paxos_rsm.servicer.unreplicated import threads as method_threads
-from paxos_rsm.wire import memory_budget
-from paxos_rsm.wire.limits import MIB
+from paxos_rsm.net.builtin import memory_budget
+from paxos_rsm.net.builtin.limits import MIB
+from paxos_rsm.services.unreplicated import threads as method_threads
 from tests.integration.services import desks
 from tests.integration.services.desks import running_member
 from tests.integration.waiting import TIMEOUT_S, eventually
@@ -54,7 +54,7 @@ def test_a_burst_waits_for_working_methods(member, script, checks, monkeypatch, 
     monkeypatch.setattr(memory_budget, "METHOD_CHECKS", 1_000_000)
     # Only a working method is under test, and not a client that a busy machine slows down.
     monkeypatch.setattr(memory_budget, "SLOW_CHECKS", 50)
-    monkeypatch.setattr("paxos_rsm.wire.http1.http_connection.LASTING_S", 0)
+    monkeypatch.setattr("paxos_rsm.net.builtin.http1.http_connection.LASTING_S", 0)
     may_end = Event()
 
     @script

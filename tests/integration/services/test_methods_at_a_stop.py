@@ -13,7 +13,7 @@ from tests.support.desk import Slip
 
 member, script = desks.member, desks.script
 
-STOPPING = "paxos_rsm.servicer.unreplicated.stopping"
+STOPPING = "paxos_rsm.services.unreplicated.stopping"
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import grpc
 
-from paxos_rsm.servicer.machine.service_machine import parts_of
+from paxos_rsm.services.machine.service_machine import parts_of
 from tests.integration.command_line import ask
 from tests.integration.waiting import TIMEOUT_S
 from tests.support.lottery import Lottery

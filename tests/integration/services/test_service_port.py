@@ -12,13 +12,13 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.rpc.error_details_pb2 import BadRequest
 
 from paxos_rsm import Server
-from paxos_rsm._proto import reflection_pb2
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.etcd.gateway.gateway_calls import routes
-from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
 from paxos_rsm.grpcio import caller_of
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.server.etcd.gateway.gateway_calls import routes
+from paxos_rsm.server.etcd.gateway.gateway_http import PREFIXES
 from paxos_rsm.testing import PortHolder
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.v1 import reflection_pb2
 from tests.integration.services.doors import Doors
 from tests.stage import until
 from tests.support import feed  # noqa: F401 (a proto of this process that the server does not serve)

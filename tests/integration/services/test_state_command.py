@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import server_command
+from paxos_rsm.testing.local.cluster import server_command
 from tests.integration.command_line import ask, command, of
 from tests.integration.services.bank import CLASS, OWN_DUMP, VERSION_2, balance, deposit, release
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state

@@ -1,7 +1,7 @@
 """Disks that fail, fill up or stall, under real servers.
 
-The faults need a C compiler, for a preloaded library (``paxos_rsm.lab.local.shim``). Full disks are small tmpfs mounts
-and need root. Without these the tests are skipped.
+The faults need a C compiler, for a preloaded library (``paxos_rsm.testing.local.shim``). Full disks are small tmpfs
+mounts and need root. Without these the tests are skipped.
 """
 
 import asyncio

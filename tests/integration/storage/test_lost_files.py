@@ -1,4 +1,4 @@
-"""Files are deleted under real servers. The kinds of losses are in tests/unit/core/wal/test_lost_files.py."""
+"""Files are deleted under real servers. The kinds of losses are in tests/unit/slot_log/wal/test_lost_files.py."""
 
 import shutil
 import subprocess

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from paxos_rsm import Client, Compacted, EventsLost, InvalidArgument, UnknownOutcome
-from paxos_rsm._proto import maintenance_pb2
+from paxos_rsm.net.builtin.channel import Channel
 from paxos_rsm.objects import Events, Leased, Replicated, command, query
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.v1 import maintenance_pb2
 from tests.integration.command_line import ask, restore
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 

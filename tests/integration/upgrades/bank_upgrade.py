@@ -4,7 +4,7 @@ import os
 import shutil
 
 from paxos_rsm import Client
-from paxos_rsm.lab.bank import accounts
+from paxos_rsm.testing.bank import accounts
 from tests.compatibility.record import ROOT
 from tests.integration.upgrades.releases import is_older, run_from
 from tests.integration.waiting import TIMEOUT_S, make_leader

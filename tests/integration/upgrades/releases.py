@@ -1,6 +1,6 @@
 """Runs servers of an earlier release."""
 
-from paxos_rsm.lab.local.cluster import server_command
+from paxos_rsm.testing.local.cluster import server_command
 from tests.compatibility.record import unpack_package
 from tests.integration.waiting import status_now
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from paxos_rsm._proto.servicer_pb2 import ServiceTerms
-from paxos_rsm.inspection.saved_state import read_backup_at
-from paxos_rsm.servicer.machine.snapshots import split_snapshot
+from paxos_rsm.services.machine.snapshots import split_snapshot
+from paxos_rsm.testing.inspection.saved_state import read_backup_at
+from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 from tests.compatibility.record_format_3 import FORMAT_3_ARCHIVE, call, calls_in, record_format_3, state_of
 from tests.compatibility.service_format_3 import ADDRESSES, MACHINE, ROADS_ARE_OPEN
 from tests.integration.command_line import restore

@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm.core.replica.kinds.blockage import frames_in
 from paxos_rsm.server.bootstrap.stored_log import open_unchanged
+from paxos_rsm.slot_log.codec.frames import frames_in
 from tests.compatibility import service_format_2, service_marks
 from tests.compatibility.record import (
     FORMAT_2_ARCHIVE,

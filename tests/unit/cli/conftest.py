@@ -13,8 +13,8 @@ import pytest
 
 from paxos_rsm import cli
 from paxos_rsm.cli import connect
-from paxos_rsm.lab.engine.loop import CURRENT, Process
 from paxos_rsm.testing import PortHolder
+from paxos_rsm.testing.engine.loop import CURRENT, Process
 from tests.stage import settle, staged_cluster
 from tests.unit.cli.fake_client import FakeClient
 from tests.unit.client.taps import Tap

@@ -2,11 +2,11 @@
 
 from random import Random
 
-from paxos_rsm.core.datadir.directory import DataDirectory
-from paxos_rsm.core.paxos.ready import WriteDecidedThrough
-from paxos_rsm.core.wal.files import RealFiles
-from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN
-from tests.unit.core.datadir.helpers import accepted, take
+from paxos_rsm.paxos.ready import WriteDecidedThrough
+from paxos_rsm.slot_log.datadir.directory import DataDirectory
+from paxos_rsm.slot_log.wal.files import RealFiles
+from paxos_rsm.slot_log.wal.segments import SEGMENT_BYTES_MIN
+from tests.unit.slot_log.datadir.helpers import accepted, take
 
 
 def opened(path):

@@ -11,14 +11,14 @@ from pathlib import Path
 import click
 from click.testing import CliRunner
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.app import cli
-from paxos_rsm.lab.engine.loop import here
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.stage import settle
 
 ROOT = Path(__file__).resolve().parents[3]
-FAKE_SERVER = Path(__file__).resolve().parents[1] / "lab" / "local" / "fake_server.py"
+FAKE_SERVER = Path(__file__).resolve().parents[1] / "testing" / "local" / "fake_server.py"
 NO_LEADER = StatusCode.UNAVAILABLE, "etcdserver: no leader"
 """A refusal for ``tap.says``."""
 

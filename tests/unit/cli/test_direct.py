@@ -7,12 +7,12 @@ import asyncio
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2, maintenance_pb2
 from paxos_rsm.cli.direct import ask, ask_any, ask_each, complete_header
 from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import InvalidArgument, Unavailable
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.v1 import kv_pb2, maintenance_pb2
 from tests.unit.cli.helpers import NO_LEADER, refused, run
 
 

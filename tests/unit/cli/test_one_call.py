@@ -7,7 +7,7 @@
 import pytest
 
 from paxos_rsm.cli import direct
-from paxos_rsm.rpc.services import message_types
+from paxos_rsm.net.services import message_types
 from tests.unit.cli.helpers import refused, run, shown
 
 ANSWERS = {

@@ -6,21 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.api.admin.log_summaries import BatchSummarizer
-from paxos_rsm.core.codec.frames import commands_frame, register_frame, timeouts_frame
-from paxos_rsm.core.paxos.ready import WriteDecidedThrough
-from paxos_rsm.core.paxos.types import Batch, join_frames
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
+from paxos_rsm.paxos.ready import WriteDecidedThrough
+from paxos_rsm.paxos.types import Batch, join_frames
+from paxos_rsm.server.admin.log_summaries import BatchSummarizer
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
 from paxos_rsm.server.kinds import hosting_of
-from paxos_rsm.servicer.machine.service_machine import parts_of
-from paxos_rsm.servicer.messages.calls import FINISH_TASK, encode_call
-from paxos_rsm.servicer.tasks.attempt import TaskClass
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.services.messages.calls import FINISH_TASK, encode_call
+from paxos_rsm.services.tasks.attempt import TaskClass
+from paxos_rsm.slot_log.codec.frames import commands_frame, register_frame, timeouts_frame
 from tests.support.outbox import Outbox
 from tests.support.till import ADD, call_of, notice_of
 from tests.unit.cli.data_directories import opened
 from tests.unit.cli.helpers import run
-from tests.unit.core.datadir.helpers import accepted, backup_bytes
+from tests.unit.slot_log.datadir.helpers import accepted, backup_bytes
 
 OUTBOX = "tests.support.outbox:Outbox"
 

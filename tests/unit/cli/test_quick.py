@@ -9,11 +9,11 @@ from random import Random
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli import quick
-from paxos_rsm.rpc.services import path_of
-from paxos_rsm.util.addresses import DEFAULT_ENDPOINT
-from paxos_rsm.wire import lone_call
+from paxos_rsm.net.addresses import DEFAULT_ENDPOINT
+from paxos_rsm.net.builtin import lone_call
+from paxos_rsm.net.services import path_of
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.campaigns.fuzz.values import blob, number
 from tests.unit.cli.helpers import own_environment, run
 

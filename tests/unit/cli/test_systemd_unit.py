@@ -6,11 +6,11 @@ import pytest
 
 from paxos_rsm.cli.systemd_unit import as_owner, repair_config
 from paxos_rsm.config import ServerConfig, load_config
-from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.slot_log.wal.files import RealFiles
 from tests.unit.cli.helpers import run
-from tests.unit.core.datadir.helpers import backup_bytes
-from tests.unit.core.datadir.other_owner import OWNER, directory_of_owner
+from tests.unit.slot_log.datadir.helpers import backup_bytes
+from tests.unit.slot_log.datadir.other_owner import OWNER, directory_of_owner
 
 BACKUP = backup_bytes([b"state"])
 SETTINGS = """\ufeff# comment\r

@@ -55,7 +55,7 @@ async def start_cluster(request, make_machine, monkeypatch):
             "client.coordination.follower",
             "client.leases",
             "client.watches.watch_stream",
-            "locking.kept_alive",
+            "store.locking.kept_alive",
         ):
             monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", loop.time)
     unread = []

@@ -11,12 +11,12 @@ To a client, each tap is another member of the same cluster. Taps work on the st
 
 from functools import partial
 
-from paxos_rsm._proto import kv_pb2, session_pb2, watch_pb2
-from paxos_rsm.api.methods import status_of_error
-from paxos_rsm.rpc.services import message_types
-from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
-from paxos_rsm.wire.rpc_server import RpcServer
-from paxos_rsm.wire.server_call import ServerCall, ServerCalls
+from paxos_rsm.calls.methods import status_of_error
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode, StatusError
+from paxos_rsm.net.builtin.rpc_server import RpcServer
+from paxos_rsm.net.builtin.server_call import ServerCall, ServerCalls
+from paxos_rsm.net.services import message_types
+from paxos_rsm.v1 import kv_pb2, session_pb2, watch_pb2
 
 
 def _name(call):

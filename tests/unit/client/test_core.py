@@ -7,8 +7,8 @@ import weakref
 import pytest
 
 from paxos_rsm import AsyncClient, LeaseLost, Member, Unavailable, UnknownOutcome
-from paxos_rsm._proto import cluster_pb2
 from paxos_rsm.client import core
+from paxos_rsm.v1 import cluster_pb2
 from tests.stage import settle, simulated, staged_cluster, until
 
 pytestmark = simulated

@@ -13,8 +13,8 @@ from paxos_rsm.client import core
 from paxos_rsm.client.coordination.view import AsyncLiveView
 from paxos_rsm.client.kv.txn import TxnBuilder
 from paxos_rsm.client.watches.watch import AsyncWatch
-from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.testing import InProcessCluster
+from paxos_rsm.testing.local.in_process import maker
 from tests.stage import simulated, staged
 from tests.support.forms import short_or_long
 from tests.unit.client.interrupted import (

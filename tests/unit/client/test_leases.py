@@ -15,9 +15,9 @@ from paxos_rsm import (
     TimeToLive,
     UnknownOutcome,
 )
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.locking import lease_ids
-from paxos_rsm.machines.kv.types import LeaseRevoke
+from paxos_rsm.store.locking import lease_ids
+from paxos_rsm.store.machine.types import LeaseRevoke
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.stage import simulated, until
 
 pytestmark = simulated

@@ -5,7 +5,7 @@ import pkgutil
 from importlib import import_module
 
 from paxos_rsm import client
-from paxos_rsm.locking import kept_alive
+from paxos_rsm.store.locking import kept_alive
 
 RELEASED = (
     "coordination.acquisition",

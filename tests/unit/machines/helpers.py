@@ -2,9 +2,9 @@
 
 import json
 
-from paxos_rsm.core.codec.frames import commands_frame, decode_frame, expire_frame, register_frame
 from paxos_rsm.machines.base import Position, Timer
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame, expire_frame, register_frame
 
 
 class Diary:

@@ -3,10 +3,10 @@
 import pytest
 
 from paxos_rsm import SimpleTimedMachine
-from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Timeout
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from tests.support.till import ADD, Till, call_of, notice_of, raising
 
 

@@ -15,13 +15,13 @@ from zlib import crc32
 
 import pytest
 
-from paxos_rsm.core.codec.frames import commands_frame, expire_frame, register_frame
 from paxos_rsm.errors import InvariantViolation, MachineFailed
 from paxos_rsm.machines import sessions
 from paxos_rsm.machines.frames import Executed
 from paxos_rsm.machines.session_snapshots import HEADER, MAGIC, MAGIC_1, RESULTS_AT_ONCE, RUNNING, SESSION
 from paxos_rsm.machines.sessions import DIGEST_SLOTS, DIGESTS_MAX, SESSION_RESULTS_MAX
 from paxos_rsm.machines.slices import Slices
+from paxos_rsm.slot_log.codec.frames import commands_frame, expire_frame, register_frame
 from tests.support.raised import raised
 from tests.unit.machines.helpers import BatchDiary, Diary, Log, opened
 
@@ -217,10 +217,10 @@ def test_a_server_that_restored_answers_like_one_that_applied_everything():
 
 
 SCRIPT = """
-from paxos_rsm.core.codec.frames import decode_frame, commands_frame, encode_frame, register_frame
-from paxos_rsm.api.kv_codec import KvCodec, encode_command
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
+from paxos_rsm.slot_log.codec.frames import decode_frame, commands_frame, encode_frame, register_frame
+from paxos_rsm.store.codec import KvCodec, encode_command
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.machines.sessions import SessionMachine
 
 machine = SessionMachine(KeyValueMachine(KvCodec()), decode_frame)

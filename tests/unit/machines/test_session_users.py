@@ -6,11 +6,11 @@
 
 import pytest
 
-from paxos_rsm.core.codec.frames import caller_field, commands_frame, decode_frame
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.frames import Executed, Expired, Frame
 from paxos_rsm.machines.session_snapshots import MAGIC, MAGIC_3
+from paxos_rsm.slot_log.codec.frames import caller_field, commands_frame, decode_frame
 from tests.unit.machines.helpers import BatchDiary, GuardedDiary, Log, opened
 
 ANN, BOB, NOBODY = Caller("ann", 3), Caller("bob", 3), Caller("", 0)

@@ -8,7 +8,6 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from paxos_rsm.errors import InvariantViolation, MachineFailed
 from paxos_rsm.machines import sessions
 from paxos_rsm.machines.base import Timeout, Timer
@@ -26,6 +25,7 @@ from paxos_rsm.machines.frames import (
     TimedOut,
 )
 from paxos_rsm.machines.sessions import SessionInfo, SessionMachine, registration_slot
+from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from tests.unit.machines.helpers import BatchDiary, Diary, Log, TimedDiary, opened
 
 

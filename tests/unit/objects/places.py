@@ -8,7 +8,7 @@ from inspect import stack
 from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.old_notices import STRICT
+from paxos_rsm.objects.machine.old_notices import STRICT
 from paxos_rsm.objects.state import shapes
 from tests.unit.objects.rounds import AT, call  # noqa: F401
 

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, PositiveInt, constr
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.old_call_encoding import old_method
+from paxos_rsm.objects.old_encoding.old_call_encoding import old_method
 from paxos_rsm.objects.state.editions import Edition
 
 

@@ -5,12 +5,12 @@ from functools import cached_property
 
 import pytest
 
-from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Packing, Replicated, command
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.slot_log.codec.frames import decode_frame
 from paxos_rsm.testing import SimulationFailed, simulate
 from tests.unit.objects.market import Market, machine_of, market, offer, restored
 

@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from paxos_rsm.config import ServerConfig
-from tests.unit.core.datadir import helpers
+from tests.unit.slot_log.datadir import helpers
 
 CONFIG = ServerConfig(name="n1")
 

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from paxos_rsm.util.addresses import host_and_port
+from paxos_rsm.net.addresses import host_and_port
 from tests.stage import staged
 
 REQUEST_BYTES_MAX = 4_096

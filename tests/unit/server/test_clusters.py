@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from paxos_rsm import AsyncClient, InvalidArgument
-from paxos_rsm.machines.kv.types import DeleteRange
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.store.machine.types import DeleteRange
 from tests.stage import simulated, staged_cluster, until
-from tests.unit.locking.contenders import begin, keys
+from tests.unit.store.locking.contenders import begin, keys
 
 pytestmark = simulated
 
@@ -94,7 +94,7 @@ async def test_a_logged_in_client_survives_token_expiry_and_a_leader_crash_but_n
 
 @pytest.mark.slow
 async def test_two_divergent_members_log_it_and_keep_serving(caplog):
-    """``unit/core/replica/checks/test_rebuilding.py`` shows what follows if a majority agrees."""
+    """``unit/slot_log/replica/checks/test_rebuilding.py`` shows what follows if a majority agrees."""
     async with staged_cluster(2) as stages, stages[0].client() as client:
         await client.put("lost", "")
         await until(lambda: len(stages[1].machine))

@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.lab.local.ports import PortHolder
-from paxos_rsm.lab.local.proxy import Proxy
 from paxos_rsm.testing import InProcessCluster
+from paxos_rsm.testing.local.ports import PortHolder
+from paxos_rsm.testing.local.proxy import Proxy
 
 
 def connections():

@@ -9,12 +9,12 @@ import pytest
 from examples.inventory import Inventory
 from examples.work_queue import WorkQueue
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
 from paxos_rsm.server.kinds import hosting_of
-from paxos_rsm.servicer.machine.class_checks import RESERVED_NAMES
+from paxos_rsm.services.machine.class_checks import RESERVED_NAMES
 from paxos_rsm.testing import simulate
+from paxos_rsm.testing.protocol_sim.simulation import Simulation
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 from tests.manual import ROOT
 from tests.stage import simulated, simulation, staged

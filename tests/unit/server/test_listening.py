@@ -12,11 +12,11 @@ from h2.events import DataReceived, PingReceived, StreamEnded
 
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.net.builtin.server_call import RpcMethod
 from paxos_rsm.server.ports import listening
 from paxos_rsm.server.ports.listening import client_server, require_free
+from paxos_rsm.testing.local.ports import PortHolder
 from paxos_rsm.util.os import resources
-from paxos_rsm.wire.server_call import RpcMethod
 from tests.stage import simulated
 from tests.support.network import refuse_binds, unknown_names
 

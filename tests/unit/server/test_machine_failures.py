@@ -6,11 +6,11 @@ from contextlib import suppress
 
 import pytest
 
-from paxos_rsm.core.codec.frames import decode_frame
-from paxos_rsm.core.replica.driver.snapshot_keeper import RETRY_MS
 from paxos_rsm.errors import ClientError, MachineFailed
 from paxos_rsm.machines.sessions import SessionMachine
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.slot_log.codec.frames import decode_frame
+from paxos_rsm.slot_log.replica.driver.snapshot_keeper import RETRY_MS
 from tests.stage import settle, simulated, staged, until
 from tests.support.tallies import SecondTally, Tally
 

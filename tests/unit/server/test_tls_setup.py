@@ -10,11 +10,11 @@ import pytest
 
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.net.tls.tls import Revoked, common_name
 from paxos_rsm.server.tls import certificate_watch
 from paxos_rsm.server.tls.certificate_watch import watch_certificates
 from paxos_rsm.server.tls.contexts import client_tls, peer_tls
 from paxos_rsm.server.tls.security_warnings import log_security
-from paxos_rsm.util.tls.tls import Revoked, common_name
 from tests.stage import until
 from tests.support.certificates import EXPIRED_DAYS, Authority
 

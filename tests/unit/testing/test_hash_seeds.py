@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.engine.another_day import OFFSET_S
 from paxos_rsm.machines.base import Position
+from paxos_rsm.testing.engine.another_day import OFFSET_S
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.hash_seeds.answers import first_difference
 from paxos_rsm.testing.simulating.hash_seeds.job import ExecutedCommands, Replay, command_from_json

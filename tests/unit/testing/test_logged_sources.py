@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.servicer.machine.sources import redirect_sources
+from paxos_rsm.services.machine.sources import redirect_sources
 from paxos_rsm.testing import DeterminismWarning, ServiceTester, simulate
 from tests.support.lottery import EVERYTHING, TIME_MS, Lottery
 from tests.support.till import Entry, stubs

@@ -65,7 +65,7 @@ WRONG_MARKS = {
 
 OTHER_MISTAKES = """
 import pytest
-from paxos_rsm.lab.local.in_process import InProcessServer
+from paxos_rsm.testing.local.in_process import InProcessServer
 
 class Outer:
     class Machine: ...

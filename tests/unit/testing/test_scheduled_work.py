@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
-from paxos_rsm.servicer.state.declared.writer import StateWriter
+from paxos_rsm.services.state.declared.writer import StateWriter
 from paxos_rsm.testing import DeterminismWarning, ServiceTester
 from paxos_rsm.testing.tester import advance
 from tests.support.declared_states import Label, stubs

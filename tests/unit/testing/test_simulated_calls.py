@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
-from paxos_rsm.servicer.messages.calls import decode_call, encode_call
+from paxos_rsm.services.messages.calls import decode_call, encode_call
 from paxos_rsm.testing import (
     DeterminismWarning,
     InProcessCluster,

@@ -7,10 +7,10 @@ from random import Random
 import pytest
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.failure import Broken
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.simulated_machine import Subject
 from paxos_rsm.testing.simulating.workloads import maker_of

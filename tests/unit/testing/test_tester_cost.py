@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from paxos_rsm.grpcio import ServiceMachine
-from paxos_rsm.servicer.state.declared.writer import StateWriter
+from paxos_rsm.services.state.declared.writer import StateWriter
 from paxos_rsm.testing import ServiceTester
 from tests.support.declared_states import Label, stubs
 

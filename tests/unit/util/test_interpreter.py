@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm._pyinstaller import hook_folders
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.util import interpreter
 from paxos_rsm.util.interpreter import freeze_support, import_path, module_command, python
+from paxos_rsm.util.pyinstaller import hook_folders
 
 SERVER = "paxos_rsm.server.shared_process"
 

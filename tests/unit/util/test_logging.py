@@ -38,14 +38,14 @@ def test_text_is_key_value(stream):
 
 def test_json_is_an_object_a_line(stream):
     configure_logging("info", "json", stream)
-    logging.getLogger("paxos_rsm.core.replica").warning(
+    logging.getLogger("paxos_rsm.slot_log.replica").warning(
         "late by %d ms", 7, extra={"peer": "n2", "error": ValueError("x")}
     )
     event = json.loads(stream.getvalue())
     assert event.pop("time").endswith("Z")
     assert event == {
         "level": "warning",
-        "logger": "core.replica",
+        "logger": "slot_log.replica",
         "msg": "late by 7 ms",
         "peer": "n2",
         "error": "x",

@@ -50,7 +50,7 @@ def test_the_remedy_depends_on_the_folder(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "module", ["server.app", "testing.simulation", "lab.sim.simulation", "cli.admin.server"]
+    "module", ["server.app", "testing.simulation", "testing.protocol_sim.simulation", "cli.admin.server"]
 )
 def test_only_objects_need_their_extra(module):
     program = f"import sys; sys.modules['msgspec'] = None; import paxos_rsm.{module}"

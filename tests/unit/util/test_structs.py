@@ -6,8 +6,8 @@ from dataclasses import FrozenInstanceError, asdict, dataclass, field, fields, r
 
 import pytest
 
+from paxos_rsm.net.builtin.limits import Limits
 from paxos_rsm.util.structs import compile_constructors, mutable, record
-from paxos_rsm.wire.limits import Limits
 
 
 @record

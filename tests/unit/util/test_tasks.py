@@ -52,7 +52,7 @@ def test_code_that_runs_in_the_loop_of_a_program_starts_no_task_directly():
     found = [
         path
         for path in package_modules()
-        if not path.startswith(("paxos_rsm/cli/", "paxos_rsm/lab/"))
+        if not path.startswith(("paxos_rsm/cli/", "paxos_rsm/testing/"))
         and direct.search((ROOT / path).read_text(encoding="utf-8"))
     ]
     assert found == ["paxos_rsm/util/tasks.py"], "use start_task or as_future"

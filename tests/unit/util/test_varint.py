@@ -2,8 +2,8 @@
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.util.varint import fields, length_delimited, length_prefix, varint
+from paxos_rsm.v1 import kv_pb2 as pb
 
 
 def test_varints_match_protobuf():

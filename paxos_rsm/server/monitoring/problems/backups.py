@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems.alerts import alert
 from paxos_rsm.server.monitoring.problems.units import DAY_MS, HOUR_MS
+from paxos_rsm.v1 import admin_pb2 as pb
 
 BACKUP_DAYS = 2
 """Days that may pass without a backup."""

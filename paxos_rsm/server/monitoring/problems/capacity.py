@@ -2,11 +2,11 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.etcd.default_quota import fitting_quota_bytes
-from paxos_rsm.machines.kv.records import LEASE_BYTES
+from paxos_rsm.server.etcd.default_quota import fitting_quota_bytes
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
+from paxos_rsm.store.machine.records import LEASE_BYTES
 from paxos_rsm.util.units import human_bytes
+from paxos_rsm.v1 import admin_pb2 as pb
 
 QUOTA_ALERTS = ("PaxosQuotaReached", "PaxosQuotaNearlyReached")
 SHARE_MAX = 0.8

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Iterable, Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems.alerts import alert
+from paxos_rsm.v1 import admin_pb2 as pb
 
 CLOCKS_S = 5
 """Seconds by which the clocks of two members may differ."""

@@ -3,10 +3,6 @@
 import shlex
 from collections.abc import Container, Iterable, Mapping, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.core.replica.checks.forked_logs import SEE_FORKS
-from paxos_rsm.core.transport.handshake import ALIGN_PROGRAMS
-from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
 from paxos_rsm.server.monitoring.problems.remedies import RENEW, REPAIR_LINKS
 from paxos_rsm.server.monitoring.problems.reports import (
@@ -17,6 +13,10 @@ from paxos_rsm.server.monitoring.problems.reports import (
 )
 from paxos_rsm.server.monitoring.problems.wording import listed
 from paxos_rsm.server.monitoring.reported_quorums import votes_needed
+from paxos_rsm.slot_log.replica.checks.forked_logs import SEE_FORKS
+from paxos_rsm.slot_log.transport.handshake import ALIGN_PROGRAMS
+from paxos_rsm.slot_log.wal.base import KEEP_BOTH
+from paxos_rsm.v1 import admin_pb2 as pb
 
 START = "Start its server, or restart it if it hangs, and look at its log"
 WITHOUT_A_MAJORITY = (

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.core.replica.driver.snapshot_keeper import SLOW_DUMP
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
 from paxos_rsm.server.monitoring.problems.capacity import SHARE_MAX
 from paxos_rsm.server.monitoring.problems.progress import LEADER_CHANGES
 from paxos_rsm.server.monitoring.problems.units import DAY_MS
 from paxos_rsm.server.monitoring.problems.wording import utc
+from paxos_rsm.slot_log.replica.driver.snapshot_keeper import SLOW_DUMP
 from paxos_rsm.util.units import human_bytes
+from paxos_rsm.v1 import admin_pb2 as pb
 
 DISK_FREE_BYTES = 1_000_000_000
 """Bytes that should be free besides twice the log's size. On a small disk, half of the disk is enough."""

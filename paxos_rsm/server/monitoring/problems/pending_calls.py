@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
 from paxos_rsm.server.monitoring.reported_states import END_THE_HOLD
+from paxos_rsm.v1 import admin_pb2 as pb
 
 OVERDUE_S = 60
 """Seconds for which a due call may wait."""

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems.alerts import alert
 from paxos_rsm.server.monitoring.problems.reports import lacks_state, voter_count, write_quorum
 from paxos_rsm.server.monitoring.problems.wording import listed
+from paxos_rsm.v1 import admin_pb2 as pb
 
 LEADER_CHANGES = 3
 """Changes of the leader, or losses of it by one member, within a minute that are a problem."""

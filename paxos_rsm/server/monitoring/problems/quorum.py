@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems.alerts import REMEDIES, alert
 from paxos_rsm.server.monitoring.problems.remedies import RENEW, REPAIR_LINKS
 from paxos_rsm.server.monitoring.problems.reports import (
@@ -14,6 +13,7 @@ from paxos_rsm.server.monitoring.problems.reports import (
     write_quorum,
 )
 from paxos_rsm.server.monitoring.problems.wording import listed
+from paxos_rsm.v1 import admin_pb2 as pb
 
 START_ALL = (
     "A new or restored cluster forms only when all servers in `--initial-cluster` run and reach each other. "

@@ -6,11 +6,11 @@ Every member has a report. If its server did not answer, the report's ``error`` 
 import re
 from collections.abc import Iterable, Sequence
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.reported_quorums import votes_needed
+from paxos_rsm.v1 import admin_pb2 as pb
 
 OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
-"""Matches the error of a connection that failed because of a certificate's dates (wire/handshake.py)."""
+"""Matches the error of a connection that failed because of a certificate's dates (net/builtin/handshake.py)."""
 
 
 def answering_servers(servers: Iterable[pb.ServerOverview]) -> list[pb.ServerOverview]:

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from paxos_rsm.lab.engine.faults import rng_for
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.testing.breach import Breach, ContractPhase
+from paxos_rsm.testing.engine.faults import rng_for
 from paxos_rsm.testing.simulating.contract.bad_input import check_bad_input
 from paxos_rsm.testing.simulating.contract.case import Case, LoggedCommand
 from paxos_rsm.testing.simulating.contract.effect_check import check_effects

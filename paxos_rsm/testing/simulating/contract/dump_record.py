@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from paxos_rsm.inspection.dumps import dump_in
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
-from paxos_rsm.util.states.dump_text import where_dumps_differ
+from paxos_rsm.machines.user_code.states.dump_text import where_dumps_differ
+from paxos_rsm.testing.inspection.dumps import dump_in
 
 
 def dump_to_compare(machine: StateMachine) -> bytes | None:

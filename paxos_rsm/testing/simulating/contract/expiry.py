@@ -8,9 +8,9 @@ from contextlib import nullcontext
 from math import ceil
 from random import Random
 
-from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.another_day import another_day
 from paxos_rsm.testing.simulating.contract.dump_record import dump_to_compare, dumps_remark
 from paxos_rsm.testing.simulating.contract.guarded import NOTICE_MS
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn, ReportedTimer

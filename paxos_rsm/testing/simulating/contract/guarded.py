@@ -7,7 +7,7 @@ from functools import cached_property
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, SimpleVersionedMachine, StateMachine, Timeout
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.interfaces import Interfaces, interfaces_of
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.services.machine.service_machine import ServiceMachine
 from paxos_rsm.testing.breach import Breach
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.dump_record import DumpRecord, dump_to_compare, dumps_remark

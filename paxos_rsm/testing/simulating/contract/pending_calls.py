@@ -7,14 +7,14 @@ The attempts of tasks succeed, fail or are lost. None calls the user's method.
 from collections.abc import Sequence
 from random import Random
 
-from paxos_rsm.inspection.pending_calls import schedule_of
 from paxos_rsm.machines.base import RAISED_IN, Position, StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
-from paxos_rsm.servicer.machine.scheduling.schedule import CallSchedule
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine, parts_of
-from paxos_rsm.servicer.messages.calls import FINISH_TASK, START_TASKS, decode_call
-from paxos_rsm.servicer.tasks.attempt import TaskClass
+from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
+from paxos_rsm.services.machine.service_machine import ServiceMachine, parts_of
+from paxos_rsm.services.messages.calls import FINISH_TASK, START_TASKS, decode_call
+from paxos_rsm.services.tasks.attempt import TaskClass
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.inspection.pending_calls import schedule_of
 from paxos_rsm.testing.simulating.contract.guarded import describe_raise
 
 SCHEDULED_ADVICE = (

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing.breach import Breach
+from paxos_rsm.testing.engine.another_day import another_day
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.guarded import Guarded
 from paxos_rsm.testing.simulating.contract.trial import Baseline, Trial

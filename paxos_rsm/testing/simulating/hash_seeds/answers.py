@@ -6,13 +6,13 @@ from typing import TypeAlias
 
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
+from paxos_rsm.machines.user_code.states.compare import where_different
 from paxos_rsm.testing.simulating.contract.case import LoggedCommand
 from paxos_rsm.testing.simulating.contract.dump_record import dump_to_compare
 from paxos_rsm.testing.simulating.contract.expiry import expire_all
 from paxos_rsm.testing.simulating.contract.guarded import with_notice
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn
 from paxos_rsm.testing.value_text import SHOWN_MAX, short
-from paxos_rsm.util.states.compare import where_different
 
 Answer: TypeAlias = list[str]
 """A JSON row for one command: the result as text, the hash of the result, and the machine's digest afterwards."""

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import IO, cast
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.engine.another_day import OFFSET_S
-from paxos_rsm.lab.engine.runner import cores
+from paxos_rsm.testing.engine.another_day import OFFSET_S
+from paxos_rsm.testing.engine.runner import cores
 from paxos_rsm.testing.simulating.hash_seeds import worker
 from paxos_rsm.testing.simulating.hash_seeds.job import Replay, ReplayReply
 from paxos_rsm.util.interpreter import import_path, python

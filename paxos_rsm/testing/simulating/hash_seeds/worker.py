@@ -13,10 +13,10 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from typing import Any
 
-from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.servicer.machine.service_machine import ServiceMachine
+from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.testing.engine.another_day import another_day
 from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of, dump_after
 from paxos_rsm.testing.simulating.hash_seeds.job import (
     RepeatedSeed,

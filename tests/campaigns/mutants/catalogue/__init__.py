@@ -1,7 +1,7 @@
 """All planted bugs, one module for each topic.
 
 Each must be found within 10,000 seeds. Most are found by the simulator; a few bugs of changing members by the fuzz of
-the protocol's core (`tests/unit/core/paxos/fuzz.py`); bugs of services and of the client library by whole programs
+the protocol's core (`tests/unit/paxos/fuzz.py`); bugs of services and of the client library by whole programs
 (`tests/campaigns/worlds.py`). A bug that depends on PYTHONHASHSEED shows only between two processes, so both play each
 seed and their traces are compared. A bug in something that is never simulated names the tests that find it.
 The bugs in `services`, `client`, `commands` and `wire` measure `make test`: their tests must belong to it.

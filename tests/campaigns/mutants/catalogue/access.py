@@ -5,14 +5,14 @@ The simulator finds those of the state machine. A whole program and tests find t
 
 from tests.campaigns.mutants.mutant import Mutant
 
-SERVICE_TESTS = "tests/unit/etcd/test_auth_service.py"
+SERVICE_TESTS = "tests/unit/server/etcd/test_auth_service.py"
 
 USERS = (("users", 0.15),)
 
 ACCESS = (
     Mutant(
         name="failure-branch-is-not-checked",
-        at="machines.kv.permission_checks:refusal",
+        at="store.machine.permission_checks:refusal",
         old="(*command.success, *command.failure)",
         new="command.success",
         rule="permissions",
@@ -21,7 +21,7 @@ ACCESS = (
     ),
     Mutant(
         name="previous-value-needs-no-right",
-        at="machines.kv.permission_checks:refusal",
+        at="store.machine.permission_checks:refusal",
         old="or (access.may(caller, command.key) if command.prev_kv else None)",
         new="",
         rule="permissions",
@@ -30,7 +30,7 @@ ACCESS = (
     ),
     Mutant(
         name="right-outlives-its-place-in-the-log",
-        at="machines.kv.access:AccessControl.may",
+        at="store.machine.access:AccessControl.may",
         old="caller.revision < self.revision",
         new="False",
         rule="permissions",
@@ -39,7 +39,7 @@ ACCESS = (
     ),
     Mutant(
         name="watch-outlives-its-right",
-        at="etcd.watch.watch_service:_WatchCall.check_rights",
+        at="server.etcd.watch.watch_service:_WatchCall.check_rights",
         old="self._service.identities.lasting_refusal(watch.login, watch.range)",
         new="None",
         rule="permissions",
@@ -48,7 +48,7 @@ ACCESS = (
     ),
     Mutant(
         name="login-outlives-its-password",
-        at="api.callers.identity:Identities.has_ended",
+        at="calls.callers.identity:Identities.has_ended",
         old="password_hash != self._password_hash(caller.user)",
         new="False",
         rule="permissions",
@@ -57,7 +57,7 @@ ACCESS = (
     ),
     Mutant(
         name="new-user-inherits-sessions",
-        at="etcd.auth_service:AuthService._change",
+        at="server.etcd.auth_service:AuthService._change",
         old="await self._end_sessions_of(request.name, call)",
         new="pass",
         rule="permissions",
@@ -66,7 +66,7 @@ ACCESS = (
     ),
     Mutant(
         name="reads-need-no-right",
-        at="api.callers.identity:Identities.query_refusal",
+        at="calls.callers.identity:Identities.query_refusal",
         old="self._machine.query_refusal(caller, request)",
         new="None",
         rule="permissions",
@@ -75,7 +75,7 @@ ACCESS = (
     ),
     Mutant(
         name="any-certificate-is-a-members",
-        at="core.transport.peer_tls:PeerTls.refusal",
+        at="slot_log.transport.peer_tls:PeerTls.refusal",
         old="not any(covers(certificate, host) for host in hosts)",
         new="False",
         rule="identities",

@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 BAD_MEMBERS = (
     Mutant(
         name="no-median-of-clocks",
-        at="core.replica.timing.voter_clocks:VoterClocks.day_ms",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks.day_ms",
         old="else median_ms",
         new="else own_ms",
         rule="a majority gives the time",
@@ -14,7 +14,7 @@ BAD_MEMBERS = (
     ),
     Mutant(
         name="slow-clock-is-kept",
-        at="core.replica.timing.voter_clocks:VoterClocks.day_ms",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks.day_ms",
         old="abs(own_ms - median_ms)",
         new="own_ms - median_ms",
         rule="a majority gives the time",
@@ -23,20 +23,20 @@ BAD_MEMBERS = (
     ),
     Mutant(
         name="keepalive-is-a-pre-vote",
-        at="core.paxos.election:LeaderElection.alive",
+        at="paxos.election:LeaderElection.alive",
         old="peer.leader_alive = True",
         new="peer.leader_alive = False",
         rule="a healthy leader stays",
         why="a restarted follower campaigns against a busy leader",
-        tests=("tests/unit/core/paxos/test_election.py::test_a_keepalive_is_not_a_pre_vote",),
+        tests=("tests/unit/paxos/test_election.py::test_a_keepalive_is_not_a_pre_vote",),
     ),
     Mutant(
         name="decided-writes-forwarded-again",
-        at="core.replica.frames.local_sessions:LocalSessions.resend_all",
+        at="slot_log.replica.frames.local_sessions:LocalSessions.resend_all",
         old="is_lagging and",
         new="False and",
         rule="an overload ends",
         why="each election adds a lagging follower's pending writes to its backlog",
-        tests=("tests/unit/core/replica/frames/test_lagging_forwarder.py",),
+        tests=("tests/unit/slot_log/replica/frames/test_lagging_forwarder.py",),
     ),
 )

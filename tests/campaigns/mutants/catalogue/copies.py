@@ -3,12 +3,12 @@
 from tests.campaigns.mutants.mutant import Mutant
 
 WORLD = (("old-copy", 0.2), ("clone", 0.2), ("servers", 3))
-UNIT_TESTS = ("tests/unit/core/transport/test_copies.py",)
+UNIT_TESTS = ("tests/unit/slot_log/transport/test_copies.py",)
 
 COPIES = (
     Mutant(
         name="old-copy-not-noticed",
-        at="core.transport.handshake:PeerBook.rolled_back",
+        at="slot_log.transport.handshake:PeerBook.rolled_back",
         old="not self.is_new_process(hello)",
         new="True",
         rule="rule 9",
@@ -17,7 +17,7 @@ COPIES = (
     ),
     Mutant(
         name="records-of-frames-forgotten",
-        at="core.transport.handshake:PeerBook.hear_frame",
+        at="slot_log.transport.handshake:PeerBook.hear_frame",
         old="known.durable_record < durable_record",
         new="False",
         rule="rule 9",
@@ -26,7 +26,7 @@ COPIES = (
     ),
     Mutant(
         name="unsynced-record-reported",
-        at="core.wal.segments:SegmentLog._write",
+        at="slot_log.wal.segments:SegmentLog._write",
         old="self._end = end",
         new="self._end, self.durable_record = end, self._next_number - 1",
         rule="rule 9",
@@ -35,7 +35,7 @@ COPIES = (
     ),
     Mutant(
         name="boots-not-compared",
-        at="core.transport.handshake:PeerBook.rolled_back",
+        at="slot_log.transport.handshake:PeerBook.rolled_back",
         old="earlier[-1].process != known.process",
         new="False",
         rule="rule 9",
@@ -44,7 +44,7 @@ COPIES = (
     ),
     Mutant(
         name="clone-replaces-connected-member",
-        at="core.transport.handshake:check_hello",
+        at="slot_log.transport.handshake:check_hello",
         old="is_connected and known.is_new_process(theirs)",
         new="False",
         rule="rule 9",
@@ -53,7 +53,7 @@ COPIES = (
     ),
     Mutant(
         name="refusal-not-recorded",
-        at="core.datadir.directory:DataDirectory.mark_refused",
+        at="slot_log.datadir.directory:DataDirectory.mark_refused",
         old="self.change_identity(refusal=why)",
         new="pass",
         rule="rule 9",
@@ -62,7 +62,7 @@ COPIES = (
     ),
     Mutant(
         name="later-records-count",
-        at="core.transport.handshake:PeerBook.rolled_back",
+        at="slot_log.transport.handshake:PeerBook.rolled_back",
         old="later[0].began_at < known.durable_record",
         new="hello.durable_record < known.durable_record",
         rule="rule 9",
@@ -71,7 +71,7 @@ COPIES = (
     ),
     Mutant(
         name="mark-counts-as-a-vote",
-        at="core.wal.segments:SegmentLog._continue_at",
+        at="slot_log.wal.segments:SegmentLog._continue_at",
         old="self._durable_through - tail.ends_in_sync_proof",
         new="self._durable_through",
         rule="rule 9",

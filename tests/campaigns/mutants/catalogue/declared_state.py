@@ -2,8 +2,8 @@
 
 from tests.campaigns.mutants.mutant import Mutant
 
-PACKAGE = "servicer.state.declared"
-TESTS = "tests/unit/servicer/declared"
+PACKAGE = "services.state.declared"
+TESTS = "tests/unit/services/declared"
 RANDOM_STATES = f"{TESTS}/test_random_states.py::test_a_restored_state_behaves_like_the_live_one"
 CARELESS = f"{TESTS}/test_migration.py::test_a_careless_migration_is_refused"
 EXACT = "a restored member is like one that never restarted"
@@ -48,7 +48,7 @@ DECLARED_STATE = (
     ),
     Mutant(
         name="logged-shape-is-not-checked",
-        at="servicer.machine.upgrades:Upgrades.announcements",
+        at="services.machine.upgrades:Upgrades.announcements",
         old="self._codec.shape",
         new='b""',
         rule=NOT_SILENT,

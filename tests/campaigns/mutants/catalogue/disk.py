@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 DISK = (
     Mutant(
         name="sync-skipped-now-and-then",
-        at="core.wal.segments:SegmentLog._sync",
+        at="slot_log.wal.segments:SegmentLog._sync",
         old="self._open_file().fdatasync()",
         new="""
             if last % 5:
@@ -16,7 +16,7 @@ DISK = (
     ),
     Mutant(
         name="last-record-not-replayed",
-        at="core.wal.recovery:_SegmentReplay._take",
+        at="slot_log.wal.recovery:_SegmentReplay._take",
         old="self.recovered.apply(write)",
         new="""
             held, self._held = getattr(self, "_held", None), write
@@ -28,7 +28,7 @@ DISK = (
     ),
     Mutant(
         name="replayed-vote-does-not-raise-promise",
-        at="core.wal.base:Recovered.apply",
+        at="slot_log.wal.base:Recovered.apply",
         old="self._raise_promise(ballot) held =",
         new="held =",
         rule="rule 3",
@@ -37,7 +37,7 @@ DISK = (
     ),
     Mutant(
         name="replay-keeps-the-first-vote",
-        at="core.wal.base:Recovered.apply",
+        at="slot_log.wal.base:Recovered.apply",
         old="(held is None or held.ballot is not None)",
         new="held is None",
         rule="rule 3",
@@ -45,7 +45,7 @@ DISK = (
     ),
     Mutant(
         name="corruption-taken-for-a-torn-tail",
-        at="core.wal.segment_walk:SegmentWalk._check_end",
+        at="slot_log.wal.segment_walk:SegmentWalk._check_end",
         old="(why := self._format.loss(self.data, self.end, self.next_number)) is not None",
         new="(why := None) is not None",
         rule="rule 9",
@@ -54,7 +54,7 @@ DISK = (
     ),
     Mutant(
         name="wiped-disk-votes-again",
-        at="core.datadir.directory:_identify",
+        at="slot_log.datadir.directory:_identify",
         old="draw_incarnation(draw_bits)",
         new="(wanted.member_id & (1 << 62) - 1) + 1",
         rule="rule 9",
@@ -62,7 +62,7 @@ DISK = (
     ),
     Mutant(
         name="boot-count-not-raised",
-        at="core.datadir.identity:Identity.started",
+        at="slot_log.datadir.identity:Identity.started",
         old="self.boot_count + 1",
         new="self.boot_count or 1",
         rule="rule 9",
@@ -70,7 +70,7 @@ DISK = (
     ),
     Mutant(
         name="segment-name-not-synced",
-        at="core.wal.segments:SegmentLog._make_segment",
+        at="slot_log.wal.segments:SegmentLog._make_segment",
         old="self._files.sync_directory(self._directory)",
         new="pass",
         rule="rule 4",
@@ -78,16 +78,16 @@ DISK = (
     ),
     Mutant(
         name="torn-write-overwritten",
-        at="core.wal.segments:SegmentLog._continue_at",
+        at="slot_log.wal.segments:SegmentLog._continue_at",
         old="tail.is_torn or",
         new="",
         rule="rule 4",
         why="a second torn write over the bytes of the first looks like damage",
-        tests=("tests/unit/core/wal/test_failed_starts.py",),
+        tests=("tests/unit/slot_log/wal/test_failed_starts.py",),
     ),
     Mutant(
         name="another-incarnation-not-noticed",
-        at="core.transport.handshake:check_hello",
+        at="slot_log.transport.handshake:check_hello",
         old="named != theirs.member.incarnation",
         new="False",
         rule="rule 9",

@@ -13,7 +13,7 @@ BOUNDED = "work is bounded, and no session starves another"
 QUARANTINE = "an object cannot stop the store"
 PATCH = "objects.machine.object_machine:ObjectMachine._patch_or_undo"
 JOBS_OF = "objects.machine.with_objects:StoreWithObjects._jobs_of"
-GATE_TESTS = "tests/unit/core/replica/kinds/test_gate.py"
+GATE_TESTS = "tests/unit/objects/hosting/test_gate.py"
 QUARANTINE_TESTS = "tests/unit/objects/machine/test_quarantine.py"
 
 EFFECTS = (
@@ -35,7 +35,7 @@ EFFECTS = (
     ),
     WithObjects(
         name="the-clock-overtakes-a-call",
-        at="core.replica.kinds.gate:Gate._admit_timeouts",
+        at="objects.hosting.gate:Gate._admit_timeouts",
         old="self._time_ms, self._is_notice_due = max(self._time_ms, timeouts[0].armed), True",
         new="self._passed.append(timeouts_frame(timeouts))",
         also=(Edit(APPLY, "or time_ms != stored.journal.time_ms", ""),),
@@ -64,7 +64,7 @@ EFFECTS = (
     ),
     Mutant(
         name="the-gate-drops-stale-commands",
-        at="core.replica.kinds.gate:Gate._end_round",
+        at="objects.hosting.gate:Gate._end_round",
         old="share.work if session in self._stale else ()",
         new="()",
         tests=(GATE_TESTS,),
@@ -122,7 +122,7 @@ EFFECTS = (
     ),
     Mutant(
         name="stale-work-follows-transactions-again",
-        at="core.replica.kinds.gate:Gate._end_round",
+        at="objects.hosting.gate:Gate._end_round",
         old="each.repeats + 1",
         new="0",
         tests=(GATE_TESTS,),
@@ -131,7 +131,7 @@ EFFECTS = (
     ),
     WithObjects(
         name="a-round-logs-commands-that-it-has-not-reached",
-        at="core.replica.kinds.gate:Gate._propose",
+        at="objects.hosting.gate:Gate._propose",
         old="share.work[: len(own_effects)]",
         new="share.work if session else share.work[: len(own_effects)]",
         rule=BOUNDED,
@@ -148,7 +148,7 @@ EFFECTS = (
     ),
     Mutant(
         name="sessions-take-no-turns",
-        at="core.replica.kinds.gate:Gate._propose",
+        at="objects.hosting.gate:Gate._propose",
         old="self.deferred_sessions[session] = self.deferred_sessions.pop(session)",
         new="pass",
         tests=(GATE_TESTS,),

@@ -32,7 +32,7 @@ HOLDS = (
     ),
     Mutant(
         name="semaphore-admits-one-more",
-        at="locking.admission:Admission.admitted",
+        at="store.locking.admission:Admission.admitted",
         old="islice(front, self.limit)",
         new="islice(front, self.limit + (self.limit > 1))",
         rule="a semaphore has at most its limit of holders",
@@ -41,7 +41,7 @@ HOLDS = (
     ),
     Mutant(
         name="writer-overlooks-readers",
-        at="locking.admission:Admission._counted",
+        at="store.locking.admission:Admission._counted",
         old="self.reads and each.value.endswith(READING)",
         new="each.value.endswith(READING)",
         rule="a writer is alone",

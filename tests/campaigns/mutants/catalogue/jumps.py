@@ -7,7 +7,7 @@ RULE = "a revision names one change, in every cluster"
 JUMPS = (
     Mutant(
         name="no-jump",
-        at="machines.kv.store_snapshot:Restored.bumped",
+        at="store.machine.store_snapshot:Restored.bumped",
         old="store.must_jump = True",
         new="store.must_jump = False",
         rule=RULE,
@@ -25,7 +25,7 @@ JUMPS = (
     ),
     Mutant(
         name="jump-passes-the-clock",
-        at="util.revision_jumps:revision_after_jump",
+        at="store.revision_jumps:revision_after_jump",
         old="if TIMED_REVISION_MIN <= revision < time_us:",
         new="if False:",
         rule=RULE,
@@ -34,7 +34,7 @@ JUMPS = (
     ),
     Mutant(
         name="watch-continues-from-a-gap",
-        at="etcd.watch.watch_hub:WatchHub._end_if_lost",
+        at="server.etcd.watch.watch_hub:WatchHub._end_if_lost",
         old="gap is not None and",
         new="False and",
         rule="a watch misses no change",
@@ -52,7 +52,7 @@ JUMPS = (
     ),
     Mutant(
         name="read-before-the-jump",
-        at="core.replica.pending_reads:PendingReads.serve",
+        at="slot_log.replica.pending_reads:PendingReads.serve",
         old="if must_jump:",
         new="if False:",
         rule="the revision of linearizable reads never decreases",

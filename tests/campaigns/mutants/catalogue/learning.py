@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Edit, Mutant
 LEARNING = (
     Mutant(
         name="watermark-trusted-across-ballots",
-        at="core.paxos.decisions:Decisions._take",
+        at="paxos.decisions:Decisions._take",
         old="and state.ballot == self._watermark_ballot",
         new="",
         rule="rule 6",
@@ -13,23 +13,23 @@ LEARNING = (
     ),
     Mutant(
         name="deposed-leader-learns-and-announces",
-        at="core.paxos.node:Node._catch_up_reply",
+        at="paxos.node:Node._catch_up_reply",
         old="not self.proposer.leading",
         new="True",
         also=(
             Edit(
-                "core.paxos.node:Node._catch_up_from_peers",
+                "paxos.node:Node._catch_up_from_peers",
                 "self.election.leader() is None and self.proposer.phase is Phase.IDLE",
                 "True",
             ),
-            Edit("core.paxos.node:Node._tick_leading", "or election.outranked(proposer.ballot)", ""),
+            Edit("paxos.node:Node._tick_leading", "or election.outranked(proposer.ballot)", ""),
         ),
         rule="rule 6",
         why="a leader learns the decisions of a higher ballot by catching up, and announces them as its own",
     ),
     Mutant(
         name="watermark-ahead-of-decisions",
-        at="core.paxos.leading:Leading.announce",
+        at="paxos.leading:Leading.announce",
         old="Decide(self.ballot, through)",
         new="Decide(self.ballot, self.next_slot - 1)",
         rule="rule 6",
@@ -37,10 +37,10 @@ LEARNING = (
     ),
     Mutant(
         name="hole-skipped",
-        at="core.paxos.log:SlotLog.advance",
+        at="paxos.log:SlotLog.advance",
         old="while (state := slots.get(slot + 1)) is not None and state.decided:",
         new="""
-            from paxos_rsm.core.paxos.types import Noop
+            from paxos_rsm.paxos.types import Noop
 
             while True:
                 state, above = slots.get(slot + 1), slots.get(slot + 2)
@@ -54,12 +54,12 @@ LEARNING = (
     ),
     Mutant(
         name="undecided-vote-released",
-        at="core.paxos.log:SlotLog.advance",
+        at="paxos.log:SlotLog.advance",
         old="and state.decided",
         new="and (state.decided or slot + 2 in slots)",
         also=(
             Edit(
-                "core.paxos.log:SlotLog.advance",
+                "paxos.log:SlotLog.advance",
                 "self.decided_through = slot",
                 """
             for each in range(self.decided_through + 1, slot + 1):
@@ -73,7 +73,7 @@ LEARNING = (
     ),
     Mutant(
         name="slot-applied-twice",
-        at="core.paxos.log:SlotLog.release",
+        at="paxos.log:SlotLog.release",
         old="""
             while self.released_through < self.decided_through:
                 self.released_through += 1
@@ -96,7 +96,7 @@ LEARNING = (
     ),
     Mutant(
         name="votes-recovered-as-decided",
-        at="core.paxos.node:Node.__init__",
+        at="paxos.node:Node.__init__",
         old="ballot is None or slot <= decided_through",
         new="True",
         rule="rule 1",
@@ -104,7 +104,7 @@ LEARNING = (
     ),
     Mutant(
         name="catch-up-asked-once",
-        at="core.paxos.decisions:Decisions.ask",
+        at="paxos.decisions:Decisions.ask",
         old="core.now - self._progress_at < core.settings.answer_ticks",
         new="True",
         rule="all converge once the faults are over",
@@ -112,23 +112,23 @@ LEARNING = (
     ),
     Mutant(
         name="lost-accepts-stay-lost",
-        at="core.paxos.node:Node._tick_leading",
+        at="paxos.node:Node._tick_leading",
         old="leading.is_stalled",
         new="False",
-        also=(Edit("core.paxos.node:Node._tick_leading", "leading.retransmit(election.is_slow)", "pass"),),
+        also=(Edit("paxos.node:Node._tick_leading", "leading.retransmit(election.is_slow)", "pass"),),
         rule="a write commits soon after the faults are over",
         why="a leader never repeats an Accept",
         core=True,
     ),
     Mutant(
         name="all-that-waits-in-one-message",
-        at="core.paxos.node:Node.propose",
+        at="paxos.node:Node.propose",
         old="_parts(frames, self._core.settings.entry_bytes_max)",
         new="[tuple(frames)]",
         rule="what is sent fits a message",
         why="a follower forwards all waiting commands in one message, which is too large for its peers",
         tests=(
-            "tests/unit/core/paxos/test_node.py::test_a_follower_forwards_frames_in_groups_that_fit_into_an_entry",
+            "tests/unit/paxos/test_node.py::test_a_follower_forwards_frames_in_groups_that_fit_into_an_entry",
         ),
     ),
 )

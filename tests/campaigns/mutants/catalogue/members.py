@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Edit, Mutant
 MEMBERS = (
     Mutant(
         name="old-configuration-one-slot-too-long",
-        at="core.paxos.leading:Leading.accepted",
+        at="paxos.leading:Leading.accepted",
         old="governing(slot)",
         new="governing(slot - (slot > 2))",
         rule="rule 10",
@@ -14,7 +14,7 @@ MEMBERS = (
     ),
     Mutant(
         name="removed-member-still-counts",
-        at="core.paxos.membership:Configuration.__post_init__",
+        at="paxos.membership:Configuration.__post_init__",
         old="frozenset(m.incarnation for m in self.members if not m.learner)",
         new="frozenset([*(m.incarnation for m in self.members if not m.learner), *self.removed])",
         rule="rule 10",
@@ -23,7 +23,7 @@ MEMBERS = (
     ),
     Mutant(
         name="learner-counts",
-        at="core.paxos.membership:Configuration.__post_init__",
+        at="paxos.membership:Configuration.__post_init__",
         old="not m.learner",
         new="m.incarnation",
         rule="rule 10",
@@ -31,7 +31,7 @@ MEMBERS = (
     ),
     Mutant(
         name="change-before-an-entry-of-its-own",
-        at="core.paxos.preparing:Preparing.conclude",
+        at="paxos.preparing:Preparing.conclude",
         old="max(highest, first)",
         new="max(highest, 1)",
         rule="rule 10",
@@ -40,16 +40,16 @@ MEMBERS = (
     ),
     Mutant(
         name="two-changes-at-once",
-        at="core.paxos.leading:Leading._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="self._changed_in > core.log.decided_through",
         new="self._changed_in == 1 > core.log.decided_through",
         also=(
             Edit(
-                "core.paxos.leading:Leading._next_is_barred",
+                "paxos.leading:Leading._next_is_barred",
                 "self.in_flight and type(following) is ConfigChange",
                 "False",
             ),
-            Edit("core.paxos.leading:Leading.may_change", "and self._changed_in <= decided_through", ""),
+            Edit("paxos.leading:Leading.may_change", "and self._changed_in <= decided_through", ""),
         ),
         rule="rule 10",
         why="a change is proposed while the previous one is in flight",
@@ -57,7 +57,7 @@ MEMBERS = (
     ),
     Mutant(
         name="proposed-beyond-a-change",
-        at="core.paxos.leading:Leading._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="self._changed_in > core.log.decided_through",
         new="self._changed_in == 1 > core.log.decided_through",
         rule="rule 10",
@@ -66,7 +66,7 @@ MEMBERS = (
     ),
     Mutant(
         name="joined-member-bound-again",
-        at="core.paxos.configuration_changes:_join",
+        at="paxos.configuration_changes:_join",
         old="if member.incarnation:",
         new="if False:",
         rule="rule 9",
@@ -75,7 +75,7 @@ MEMBERS = (
     ),
     Mutant(
         name="retried-change-carried-out-again",
-        at="core.paxos.configuration_changes:changed",
+        at="paxos.configuration_changes:changed",
         old="request_id in configuration.changes",
         new="False",
         rule="rule 11",
@@ -84,7 +84,7 @@ MEMBERS = (
     ),
     Mutant(
         name="slots-decided-out-of-order",
-        at="core.paxos.leading:Leading.accepted",
+        at="paxos.leading:Leading.accepted",
         old="proposal.decided = True",
         new="""
             proposal.decided = True
@@ -94,7 +94,7 @@ MEMBERS = (
         """,
         also=(
             Edit(
-                "core.paxos.leading:Leading.accepted",
+                "paxos.leading:Leading.accepted",
                 "while (proposal := self.in_flight.get(log.decided_through + 1)) is not None and proposal.decided:",
                 """
             self._decisions.advance()
@@ -107,7 +107,7 @@ MEMBERS = (
     ),
     Mutant(
         name="new-quorum-has-not-promised",
-        at="core.paxos.leading:Leading._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="not configuration.is_phase1_quorum(self._promised_by)",
         new="False",
         rule="rule 10",
@@ -116,7 +116,7 @@ MEMBERS = (
     ),
     Mutant(
         name="removed-server-stops-at-once",
-        at="core.paxos.reconfiguration:Reconfiguration.done",
+        at="paxos.reconfiguration:Reconfiguration.done",
         old="configuration.is_phase2_quorum([n for n, p in peers if p.decided_through >= changed_in])",
         new="changed_in > 0 and len(peers) >= 0",
         rule="liveness",

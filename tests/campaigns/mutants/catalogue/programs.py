@@ -23,13 +23,13 @@ PROGRAMS = (
     ),
     Mutant(
         name="read-without-a-leader-is-answered",
-        at="api.reads.queries:PendingQuery._confirmed",
+        at="calls.reads.queries:PendingQuery._confirmed",
         old="applied_slot is None",
         new="False",
         rule="rule 8",
         why="a server answers a read from its own state without a confirmation",
         tests=(
-            "tests/unit/api/sessions/test_session_reads.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
+            "tests/unit/calls/sessions/test_session_reads.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
         ),
     ),
     Mutant(

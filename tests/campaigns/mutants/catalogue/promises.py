@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Edit, Mutant
 PROMISES = (
     Mutant(
         name="promise-not-persisted",
-        at="core.paxos.acceptor:Acceptor.promise",
+        at="paxos.acceptor:Acceptor.promise",
         old="self._core.out.write(WritePromise(ballot))",
         new="pass",
         rule="rules 3 and 4",
@@ -13,7 +13,7 @@ PROMISES = (
     ),
     Mutant(
         name="own-ballot-not-persisted",
-        at="core.paxos.node:Node.start_election",
+        at="paxos.node:Node.start_election",
         old="self.acceptor.promise(ballot)",
         new="self.acceptor.promised = ballot",
         rule="rule 2",
@@ -21,7 +21,7 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-before-own-promise-durable",
-        at="core.paxos.preparing:Preparing.ask_all",
+        at="paxos.preparing:Preparing.ask_all",
         old="core.out.send_after_writes(node, Prepare(",
         new="core.out.send(node, Prepare(",
         rule="rule 2",
@@ -29,7 +29,7 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-repeated-before-own-promise-durable",
-        at="core.paxos.preparing:Preparing.ask_again",
+        at="paxos.preparing:Preparing.ask_again",
         old="self._core.me in self._covering",
         new="True",
         rule="rule 2",
@@ -37,7 +37,7 @@ PROMISES = (
     ),
     Mutant(
         name="promise-said-before-durable",
-        at="core.paxos.acceptor:Acceptor.prepare",
+        at="paxos.acceptor:Acceptor.prepare",
         old="send_after_writes",
         new="send",
         rule="rule 4",
@@ -45,7 +45,7 @@ PROMISES = (
     ),
     Mutant(
         name="accept-does-not-raise-promise",
-        at="core.paxos.acceptor:Acceptor.accept",
+        at="paxos.acceptor:Acceptor.accept",
         old="self.promised = ballot",
         new="pass",
         rule="rule 3",
@@ -53,7 +53,7 @@ PROMISES = (
     ),
     Mutant(
         name="accept-of-lower-ballot-taken",
-        at="core.paxos.acceptor:Acceptor.accept",
+        at="paxos.acceptor:Acceptor.accept",
         old="ballot < self.promised",
         new="False",
         rule="rule 3",
@@ -61,12 +61,12 @@ PROMISES = (
     ),
     Mutant(
         name="reply-before-the-write",
-        at="core.replica.durability:DurabilityBarrier.defer",
+        at="slot_log.replica.durability:DurabilityBarrier.defer",
         old="self._must_be_durable,",
         new="0,",
         also=(
             Edit(
-                "core.replica.durability:DurabilityBarrier.defer",
+                "slot_log.replica.durability:DurabilityBarrier.defer",
                 "self._must_be_durable <= self.durable_batch",
                 "True",
             ),
@@ -76,7 +76,7 @@ PROMISES = (
     ),
     Mutant(
         name="reply-one-batch-early",
-        at="core.replica.durability:DurabilityBarrier.defer",
+        at="slot_log.replica.durability:DurabilityBarrier.defer",
         old="self._must_be_durable, now",
         new="self._must_be_durable - 1, now",
         rule="rule 4",
@@ -84,7 +84,7 @@ PROMISES = (
     ),
     Mutant(
         name="leader-counts-its-vote-before-durable",
-        at="core.replica.replica:Replica.turn",
+        at="slot_log.replica.replica:Replica.turn",
         old="if ready.messages_after_writes and",
         new="""
             for own in [e for e in ready.messages_after_writes if e.to == node.me]:
@@ -98,7 +98,7 @@ PROMISES = (
     ),
     Mutant(
         name="vote-not-synced",
-        at="core.replica.durability:DurabilityBarrier.add_batch",
+        at="slot_log.replica.durability:DurabilityBarrier.add_batch",
         old="not _UNSYNCED.issuperset(map(type, ready.writes))",
         new="any(hasattr(w, 'ballot') and not hasattr(w, 'slot') for w in ready.writes)",
         rule="rule 4",
@@ -106,7 +106,7 @@ PROMISES = (
     ),
     Mutant(
         name="phase-1-majority-minus-one",
-        at="core.paxos.membership:Configuration.is_phase1_quorum",
+        at="paxos.membership:Configuration.is_phase1_quorum",
         old="self.quorum.phase1",
         new="max(1, self.quorum.phase1 - 1)",
         rule="rule 10",
@@ -114,7 +114,7 @@ PROMISES = (
     ),
     Mutant(
         name="phase-2-majority-minus-one",
-        at="core.paxos.membership:Configuration.is_phase2_quorum",
+        at="paxos.membership:Configuration.is_phase2_quorum",
         old="self.quorum.phase2",
         new="max(1, self.quorum.phase2 - 1)",
         rule="rule 10",
@@ -122,7 +122,7 @@ PROMISES = (
     ),
     Mutant(
         name="genesis-by-majority",
-        at="core.paxos.membership:ConfigurationHistory.set_genesis",
+        at="paxos.membership:ConfigurationHistory.set_genesis",
         old="replace(forming, quorum=QuorumSizes.unanimous(len(forming.members)))",
         new="forming",
         rule="rule 9",
@@ -130,7 +130,7 @@ PROMISES = (
     ),
     Mutant(
         name="formed-before-all-have-met",
-        at="core.replica.members.roster:Roster.meet",
+        at="slot_log.replica.members.roster:Roster.meet",
         old="founders.keys() == set(initial.member_ids)",
         new="2 * len(founders) > len(initial.member_ids)",
         rule="rule 9",
@@ -138,7 +138,7 @@ PROMISES = (
     ),
     Mutant(
         name="older-votes-counted-for-the-new-ballot",
-        at="core.paxos.preparing:Preparing.promised",
+        at="paxos.preparing:Preparing.promised",
         old="best = self._best.get(slot)",
         new="""
             self._core.__dict__.setdefault("_had", {}).setdefault((slot, entry), set()).add(sender)
@@ -146,7 +146,7 @@ PROMISES = (
         """,
         also=(
             Edit(
-                "core.paxos.leading:Leading._propose",
+                "paxos.leading:Leading._propose",
                 "Proposal(entry, core.now, core.now)",
                 """
             Proposal(entry, core.now, core.now)
@@ -159,7 +159,7 @@ PROMISES = (
     ),
     Mutant(
         name="promise-of-older-ballot-counted",
-        at="core.paxos.proposer:Proposer.promised",
+        at="paxos.proposer:Proposer.promised",
         old="or message.ballot != self.ballot",
         new="",
         rule="rule 5",

@@ -13,7 +13,7 @@ MANY_QUORUM_READS = (
 READ_WAYS = (
     Mutant(
         name="lease-from-its-confirmation",
-        at="core.paxos.reads:Reads._conclude",
+        at="paxos.reads:Reads._conclude",
         old="waiting.begun_us",
         new="self._core.clock_us",
         rule="rule 8",
@@ -21,7 +21,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-without-those-who-hold",
-        at="core.paxos.reads:Reads._conclude",
+        at="paxos.reads:Reads._conclude",
         old="waiting.holders",
         new="waiting.acks",
         world=VARIED,
@@ -30,7 +30,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="drift-ignored",
-        at="core.paxos.settings:Settings.read_hold_us",
+        at="paxos.settings:Settings.read_hold_us",
         old="-(-self.read_lease_us * (100 + self.read_lease_drift_percent) // 100)",
         new="self.read_lease_us",
         rule="rule 8",
@@ -38,17 +38,17 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-by-ticks",
-        at="core.paxos.read_leases:LeaderLease.is_valid_at",
+        at="paxos.read_leases:LeaderLease.is_valid_at",
         old="clock_us < self._until",
         new="self._core.now < self._until_tick",
         also=(
             Edit(
-                "core.paxos.read_leases:LeaderLease.__init__",
+                "paxos.read_leases:LeaderLease.__init__",
                 "self._until = 0",
                 "self._until = self._until_tick = 0",
             ),
             Edit(
-                "core.paxos.read_leases:LeaderLease.confirmed",
+                "paxos.read_leases:LeaderLease.confirmed",
                 "self._until = begun",
                 """
             left_us = begun + self._core.settings.read_lease_us - self._core.clock_us
@@ -62,7 +62,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="promise-inside-a-lease",
-        at="core.paxos.acceptor:Acceptor.prepare",
+        at="paxos.acceptor:Acceptor.prepare",
         old="self.lease_promises.forbid_promise_to(sender)",
         new="self.lease_promises.forbid_promise_to(sender) and False",
         rule="rule 8",
@@ -70,7 +70,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="who-holds-stands",
-        at="core.paxos.node:Node.start_election",
+        at="paxos.node:Node.start_election",
         old="self.acceptor.lease_promises.forbid_promise_to(self.me)",
         new="False",
         rule="rule 8",
@@ -78,7 +78,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="hold-forgotten-by-a-restart",
-        at="core.datadir.identity:Identity.started",
+        at="slot_log.datadir.identity:Identity.started",
         old="max(hold_us, self.hold_us)",
         new="0",
         rule="rule 8",
@@ -86,7 +86,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="hold-shortened-by-a-restart",
-        at="core.datadir.identity:Identity.started",
+        at="slot_log.datadir.identity:Identity.started",
         old="max(hold_us, self.hold_us)",
         new="hold_us",
         world=(*VARIED, ("siege", 0.3)),
@@ -95,7 +95,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-after-a-hand-over",
-        at="core.paxos.read_leases:LeaderLease.give_up",
+        at="paxos.read_leases:LeaderLease.give_up",
         old="self._given_up = True self._configuration = None",
         new="pass",
         world=HANDED_OVER,
@@ -104,7 +104,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-of-what-is-decided",
-        at="core.paxos.quorum_reads:QuorumReads.asked",
+        at="paxos.quorum_reads:QuorumReads.asked",
         old="self._core.log.max_slot",
         new="self._core.log.decided_through",
         rule="rule 8",
@@ -113,12 +113,12 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-that-does-not-wait",
-        at="core.paxos.quorum_reads:QuorumReads.turn",
+        at="paxos.quorum_reads:QuorumReads.turn",
         old="question.highest > through or",
         new="",
         also=(
             Edit(
-                "core.paxos.quorum_reads:QuorumReads.turn",
+                "paxos.quorum_reads:QuorumReads.turn",
                 "question.highest if",
                 "min(question.highest, through) if",
             ),
@@ -128,7 +128,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-of-any-quorum",
-        at="core.paxos.quorum_reads:QuorumReads.turn",
+        at="paxos.quorum_reads:QuorumReads.turn",
         old="is_phase1_quorum(question.answered)",
         new="is_phase2_quorum(question.answered)",
         rule="rule 10",
@@ -136,12 +136,12 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-counts-learners",
-        at="core.paxos.quorum_reads:QuorumReads.ask",
+        at="paxos.quorum_reads:QuorumReads.ask",
         old="configuration.nodes",
         new="configuration.everybody",
         also=(
             Edit(
-                "core.paxos.quorum_reads:QuorumReads.turn",
+                "paxos.quorum_reads:QuorumReads.turn",
                 "not question.configuration.is_phase1_quorum(question.answered)",
                 "len(question.answered) < question.configuration.quorum.phase1",
             ),
@@ -152,7 +152,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-without-itself",
-        at="core.paxos.quorum_reads:QuorumReads.ask",
+        at="paxos.quorum_reads:QuorumReads.ask",
         old="core.log.max_slot",
         new="0",
         rule="rule 8",

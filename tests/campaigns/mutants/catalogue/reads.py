@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Edit, Mutant
 READS = (
     Mutant(
         name="read-without-quorum",
-        at="core.paxos.reads:Reads._conclude",
+        at="paxos.reads:Reads._conclude",
         old="if r.configuration and r.configuration.is_phase2_quorum(r.acks)",
         new="",
         rule="rule 8",
@@ -14,7 +14,7 @@ READS = (
     ),
     Mutant(
         name="read-before-entry-of-own-ballot",
-        at="core.paxos.leading:Leading.may_serve_reads",
+        at="paxos.leading:Leading.may_serve_reads",
         old="core.log.decided_through >= self.recovery_end and",
         new="",
         rule="rule 8",
@@ -22,12 +22,12 @@ READS = (
     ),
     Mutant(
         name="reply-to-older-round-counts",
-        at="core.paxos.reads:Reads.confirmed",
+        at="paxos.reads:Reads.confirmed",
         old="number <= message.poll",
         new="message.poll",
         also=(
             Edit(
-                "core.paxos.node:Node._heartbeat_reply",
+                "paxos.node:Node._heartbeat_reply",
                 "is_mine and 0 < message.poll <= self.reads.poll",
                 "self.proposer.leading",
             ),
@@ -37,7 +37,7 @@ READS = (
     ),
     Mutant(
         name="confirmed-after-higher-promise",
-        at="core.paxos.node:Node._heartbeat",
+        at="paxos.node:Node._heartbeat",
         old="message.ballot < self.acceptor.promised",
         new="False",
         rule="rule 8",
@@ -45,7 +45,7 @@ READS = (
     ),
     Mutant(
         name="quorum-of-the-last-poll-counts",
-        at="core.paxos.reads:Reads.begin_poll",
+        at="paxos.reads:Reads.begin_poll",
         old="core.clock_us, {core.me}",
         new="core.clock_us, {core.me, *self._quickest}",
         rule="rule 8",
@@ -53,7 +53,7 @@ READS = (
     ),
     Mutant(
         name="read-joins-a-round-under-way",
-        at="core.paxos.reads:Reads.arrive",
+        at="paxos.reads:Reads.arrive",
         old="self.arrived.append((asker, read_id))",
         new="""
             if self.polls:
@@ -66,7 +66,7 @@ READS = (
     ),
     Mutant(
         name="read-from-local-state",
-        at="core.replica.pending_reads:PendingReads.add",
+        at="slot_log.replica.pending_reads:PendingReads.add",
         old="self.queued.append(done)",
         new="done(self._node.released_through)",
         rule="rule 8",
@@ -74,7 +74,7 @@ READS = (
     ),
     Mutant(
         name="read-before-its-index-is-applied",
-        at="core.replica.pending_reads:PendingReads.serve",
+        at="slot_log.replica.pending_reads:PendingReads.serve",
         old="index > applied_slot",
         new="index > applied_slot + 1",
         rule="rule 8",
@@ -82,7 +82,7 @@ READS = (
     ),
     Mutant(
         name="read-number-used-again-after-restart",
-        at="core.paxos.reads:Reads.__init__",
+        at="paxos.reads:Reads.__init__",
         old="core.random.randint(1, 1 << 62)",
         new="0 * core.random.randint(1, 1 << 62)",
         rule="rule 8",
@@ -90,7 +90,7 @@ READS = (
     ),
     Mutant(
         name="request-of-another-promise",
-        at="core.paxos.reads:Reads.asked",
+        at="paxos.reads:Reads.asked",
         old="NO_BALLOT < message.promised <= ballot",
         new="NO_BALLOT < message.promised",
         tests=("tests/scripts/test_scripts.py::test_script[read_request_confirms_the_leader]",),
@@ -99,12 +99,10 @@ READS = (
     ),
     Mutant(
         name="request-without-a-quorum",
-        at="core.paxos.reads:Reads.asked",
+        at="paxos.reads:Reads.asked",
         old="configuration.is_phase2_quorum({core.me, sender})",
         new="True",
-        tests=(
-            "tests/unit/core/paxos/test_reads.py::test_five_members_confirm_the_read_of_a_follower_by_a_poll",
-        ),
+        tests=("tests/unit/paxos/test_reads.py::test_five_members_confirm_the_read_of_a_follower_by_a_poll",),
         rule="rule 8",
         why="the request of a single server confirms the leader of any cluster",
     ),

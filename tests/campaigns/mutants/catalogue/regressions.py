@@ -5,57 +5,59 @@ from tests.campaigns.mutants.mutant import Mutant
 REGRESSIONS = (
     Mutant(
         name="waiting-session-not-kept-alive",
-        at="core.replica.frames.local_sessions:LocalSessions._send_keepalives",
+        at="slot_log.replica.frames.local_sessions:LocalSessions._send_keepalives",
         old="if self.ticks.now >=",
         new="if not session.pending and self.ticks.now >=",
         rule="liveness",
         why="a session expires while its server waits to resend a lost frame",
         tests=(
-            "tests/unit/core/replica/test_replica.py"
+            "tests/unit/slot_log/replica/test_replica.py"
             "::test_a_session_does_not_expire_while_its_server_waits_to_send_a_lost_frame_again",
         ),
     ),
     Mutant(
         name="commands-of-expired-session-not-replaced",
-        at="lab.sim.client:SimClient.failed",
+        at="testing.protocol_sim.client:SimClient.failed",
         old="self.commands_left += len(self.window.in_flight)",
         new="pass",
         rule="liveness",
         why="the simulator waits for the results of commands that ended with their session",
         tests=(
-            "tests/unit/lab/sim/test_client.py::TestSessions::test_the_commands_of_an_expired_session_are_replaced",
+            "tests/unit/testing/protocol_sim/test_client.py::TestSessions::test_the_commands_of_an_expired_session_are_replaced",
         ),
     ),
     Mutant(
         name="outvoted-server-needs-a-snapshot",
-        at="lab.sim.server:SimServer._check_snapshots",
+        at="testing.protocol_sim.server:SimServer._check_snapshots",
         old="not self.knows_diverged",
         new="True",
         rule="rule 7",
         why="the simulator blames a server that discarded its snapshots because a majority had another state",
         tests=(
-            "tests/unit/lab/sim/test_snapshots.py::TestDamage"
+            "tests/unit/testing/protocol_sim/test_snapshots.py::TestDamage"
             "::test_a_server_that_gave_up_its_right_state_may_start_without_one",
         ),
     ),
     Mutant(
         name="witness-without-a-hello",
-        at="lab.sim.network:MessageNetwork._arrive",
+        at="testing.protocol_sim.network:MessageNetwork._arrive",
         old="peer.seen[sender].boot_count",
         new="True",
         rule="rule 9",
         why="the simulator expects a process to recognise the clone of a server that it has never met",
-        tests=("tests/unit/lab/sim/test_copies.py::test_a_stale_vote_does_not_make_a_new_process_a_witness",),
+        tests=(
+            "tests/unit/testing/protocol_sim/test_copies.py::test_a_stale_vote_does_not_make_a_new_process_a_witness",
+        ),
     ),
     Mutant(
         name="catch-up-keeps-an-unmeasured-round-trip",
-        at="core.paxos.decisions:Decisions.caught",
+        at="paxos.decisions:Decisions.caught",
         old="requests.round_trip_ticks",
         new="True",
         rule="liveness",
         why="a catch-up that began before the first measurement never has more than two chunks in flight",
         tests=(
-            "tests/unit/core/paxos/test_peer_rtts.py"
+            "tests/unit/paxos/test_peer_rtts.py"
             "::test_a_catch_up_that_begins_before_the_round_trip_is_measured_fills_the_link",
         ),
     ),

@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 SNAPSHOTS = (
     Mutant(
         name="log-compacted-beyond-the-snapshot",
-        at="core.replica.snapshots.snapshot_policy:SnapshotPolicy.taken",
+        at="slot_log.replica.snapshots.snapshot_policy:SnapshotPolicy.taken",
         old="self._compact_through(slot)",
         new="self._node.released_through",
         rule="rule 7",
@@ -13,7 +13,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="segment-dropped-with-slots-above",
-        at="core.wal.segments:SegmentLog._compact",
+        at="slot_log.wal.segments:SegmentLog._compact",
         old="and self._contents[dropped].newest_slot <= through",
         new="",
         rule="rule 7",
@@ -21,7 +21,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="snapshot-not-synced",
-        at="core.datadir.snapshot_files:SnapshotWriter.finish",
+        at="slot_log.datadir.snapshot_files:SnapshotWriter.finish",
         old="file.fdatasync()",
         new="pass",
         rule="rule 7",
@@ -29,7 +29,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="snapshot-name-not-synced",
-        at="core.datadir.snapshot_files:SnapshotStore.adopt",
+        at="slot_log.datadir.snapshot_files:SnapshotStore.adopt",
         old="self._files.sync_directory(self._directory)",
         new="pass",
         rule="rule 7",
@@ -37,7 +37,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="newest-snapshot-pruned",
-        at="core.datadir.snapshot_files:SnapshotStore._prune",
+        at="slot_log.datadir.snapshot_files:SnapshotStore._prune",
         old="self._files.remove(self._infos[0].path) del self._infos[0]",
         new="""
             self._files.remove(self._infos[-1].path)
@@ -72,7 +72,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="install-lowers-the-promise",
-        at="core.paxos.node:Node.install",
+        at="paxos.node:Node.install",
         old="self.decisions.installed(",
         new="""
             self.acceptor.promised = NO_BALLOT
@@ -83,7 +83,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="install-drops-votes-above",
-        at="core.paxos.log:SlotLog.install",
+        at="paxos.log:SlotLog.install",
         old="[s for s in self.slots if s <= slot]",
         new="[s for s in self.slots if s <= slot or s in self.undecided]",
         rule="rule 7",
@@ -91,7 +91,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="install-takes-no-configuration",
-        at="core.paxos.membership:ConfigurationHistory.install",
+        at="paxos.membership:ConfigurationHistory.install",
         old="[(base.changed_in, base.configuration), *later]",
         new="self._changes or [(base.changed_in, base.configuration)]",
         rule="rule 10",
@@ -100,7 +100,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="compacted-slots-covered",
-        at="core.paxos.acceptor:Acceptor._chunk",
+        at="paxos.acceptor:Acceptor._chunk",
         old="first <= log.compacted_through",
         new="False",
         rule="rule 5",
@@ -109,7 +109,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="forgotten-slot-voted-on-again",
-        at="core.paxos.acceptor:Acceptor.accept",
+        at="paxos.acceptor:Acceptor.accept",
         old="message.slot <= log.compacted_through",
         new="False",
         rule="rule 1",
@@ -117,7 +117,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="applied-while-the-state-is-replaced",
-        at="core.paxos.core:Outbox.take",
+        at="paxos.core:Outbox.take",
         old="log.waits_for_state or",
         new="",
         rule="rule 7",
@@ -125,7 +125,7 @@ SNAPSHOTS = (
     ),
     Mutant(
         name="damaged-snapshot-believed",
-        at="core.replica.driver.snapshot_keeper:newest_valid_snapshot",
+        at="slot_log.replica.driver.snapshot_keeper:newest_valid_snapshot",
         old="for _ in slices: pass",
         new="del slices",
         rule="rule 7",

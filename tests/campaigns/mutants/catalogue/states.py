@@ -5,7 +5,7 @@ from tests.campaigns.mutants.mutant import Mutant
 STATES = (
     Mutant(
         name="restored-joiner-given-the-log",
-        at="core.paxos.decisions:Decisions.answer",
+        at="paxos.decisions:Decisions.answer",
         old="message.first == 1",
         new="message.first < 1",
         rule="rule 7",
@@ -14,7 +14,7 @@ STATES = (
     ),
     Mutant(
         name="restored-state-put-in-once-only",
-        at="core.datadir.directory:DataDirectory.initial",
+        at="slot_log.datadir.directory:DataDirectory.initial",
         old="self.recovered.compacted_through",
         new="not self.recovered.is_empty",
         rule="rule 7",
@@ -22,7 +22,7 @@ STATES = (
     ),
     Mutant(
         name="state-gone-taken-for-an-empty-one",
-        at="core.paxos.node:Node._start_from",
+        at="paxos.node:Node._start_from",
         old="log.waits_for_state = True",
         new="pass",
         rule="rule 7",
@@ -30,7 +30,7 @@ STATES = (
     ),
     Mutant(
         name="majority-blamed",
-        at="core.replica.checks.comparison:Comparison._find",
+        at="slot_log.replica.checks.comparison:Comparison._find",
         old="""
             if digest != mine:
                 return self._difference(StateVerdict.MINORITY, [n for n in theirs if theirs[n] == digest])
@@ -44,7 +44,7 @@ STATES = (
     ),
     Mutant(
         name="wrong-state-goes-on",
-        at="core.replica.replica:Replica._compare",
+        at="slot_log.replica.replica:Replica._compare",
         old="self.node.wait_for_state(True)",
         new="pass",
         rule="rule 7",
@@ -52,7 +52,7 @@ STATES = (
     ),
     Mutant(
         name="wrong-state-is-read",
-        at="core.replica.replica:Replica.apply",
+        at="slot_log.replica.replica:Replica.apply",
         old="and not self.node.waits_for_state",
         new="",
         rule="rule 8",
@@ -61,7 +61,7 @@ STATES = (
     ),
     Mutant(
         name="rebuilt-beside-its-old-snapshots",
-        at="core.replica.snapshots.transfer:Transfer.drop",
+        at="slot_log.replica.snapshots.transfer:Transfer.drop",
         old="self._tasks.append(DropSnapshots())",
         new="pass",
         rule="rule 7",

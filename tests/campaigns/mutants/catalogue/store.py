@@ -2,13 +2,13 @@
 
 from tests.campaigns.mutants.mutant import Mutant
 
-TXN_TESTS = "tests/unit/machines/kv/test_txn.py"
+TXN_TESTS = "tests/unit/store/machine/test_txn.py"
 WITH_RULES = (("unary_clients", 2), ("rules", 0.1))
 
 STORE = (
     Mutant(
         name="delete-without-revision",
-        at="machines.kv.store:MultiVersionStore.delete_range",
+        at="store.machine.store:MultiVersionStore.delete_range",
         old="self.revision + 1",
         new="self.revision",
         rule="one revision a transaction",
@@ -16,7 +16,7 @@ STORE = (
     ),
     Mutant(
         name="put-keeps-older-value",
-        at="machines.kv.store:MultiVersionStore.write",
+        at="store.machine.store:MultiVersionStore.write",
         old="old[VERSION] + 1, value",
         new="old[VERSION] + 1, max(value, old[VALUE])",
         rule="linearizable",
@@ -24,7 +24,7 @@ STORE = (
     ),
     Mutant(
         name="compare-after-the-puts",
-        at="machines.kv.txn:execute_txn",
+        at="store.machine.txn:execute_txn",
         old="conditions_hold(store, txn)",
         new="True",
         rule="linearizable",
@@ -32,7 +32,7 @@ STORE = (
     ),
     Mutant(
         name="half-a-transaction-is-seen",
-        at="machines.kv.txn:execute_txn",
+        at="store.machine.txn:execute_txn",
         old="put.lease, revision",
         new="put.lease, store.revision + 1",
         rule="one revision a transaction",
@@ -40,7 +40,7 @@ STORE = (
     ),
     Mutant(
         name="half-a-planned-transaction-is-seen",
-        at="machines.kv.txn:_run",
+        at="store.machine.txn:_run",
         old="store.put(step, revision)",
         new="store.put(step)",
         rule="one revision a transaction",
@@ -49,7 +49,7 @@ STORE = (
     ),
     Mutant(
         name="set-iterated-in-apply",
-        at="machines.kv.store:MultiVersionStore.delete_range",
+        at="store.machine.store:MultiVersionStore.delete_range",
         old="self._delete(keys, revision)",
         new="self._delete(list(set(keys)), revision)",
         rule="equal logs, equal states",
@@ -58,7 +58,7 @@ STORE = (
     ),
     Mutant(
         name="state-hangs-on-addresses",
-        at="machines.kv.store:MultiVersionStore.delete_range",
+        at="store.machine.store:MultiVersionStore.delete_range",
         old="self._delete(keys, revision)",
         new="""
             self._delete(keys, revision)
@@ -69,7 +69,7 @@ STORE = (
     ),
     Mutant(
         name="reserve-takes-new-keys",
-        at="machines.kv.reserve:bytes_from_reserve",
+        at="store.machine.reserve:bytes_from_reserve",
         old="if old is None:",
         new="if False:",
         rule="the rules of the store",
@@ -78,7 +78,7 @@ STORE = (
     ),
     Mutant(
         name="reserve-keeps-nothing-back",
-        at="machines.kv.reserve:bytes_from_reserve",
+        at="store.machine.reserve:bytes_from_reserve",
         old="parts = RESERVE_PARTS",
         new="parts = 1",
         rule="the rules of the store",
@@ -87,7 +87,7 @@ STORE = (
     ),
     Mutant(
         name="reserve-never-runs-out",
-        at="machines.kv.machine:KeyValueMachine._run_on_reserve",
+        at="store.machine.machine:KeyValueMachine._run_on_reserve",
         old="-= taken_bytes",
         new="-= 0",
         rule="the rules of the store",
@@ -96,7 +96,7 @@ STORE = (
     ),
     Mutant(
         name="compaction-does-not-refill",
-        at="machines.kv.store:MultiVersionStore.compact",
+        at="store.machine.store:MultiVersionStore.compact",
         old="self._refill(freed_bytes)",
         new="pass",
         rule="the rules of the store",
@@ -105,7 +105,7 @@ STORE = (
     ),
     Mutant(
         name="snapshot-refills-the-reserve",
-        at="machines.kv.store_snapshot:read",
+        at="store.machine.store_snapshot:read",
         old="rules[-1]",
         new="rules[1]",
         rule="equal logs, equal states",
@@ -114,7 +114,7 @@ STORE = (
     ),
     Mutant(
         name="snapshot-loses-txn-limit",
-        at="machines.kv.machine:KeyValueMachine.restore",
+        at="store.machine.machine:KeyValueMachine.restore",
         old="max(self.txn_ops_max, LOCK_OPS)",
         new="TXN_OPS_MAX",
         rule="equal logs, equal states",
@@ -123,7 +123,7 @@ STORE = (
     ),
     Mutant(
         name="full-store-drops-kept-history",
-        at="machines.kv.store:MultiVersionStore.expired_revision",
+        at="store.machine.store:MultiVersionStore.expired_revision",
         old="self.revision_before(rules.kept_revisions)",
         new="self.revision",
         rule="the rules of the store",
@@ -132,7 +132,7 @@ STORE = (
     ),
     Mutant(
         name="any-change-halves",
-        at="machines.kv.store:MultiVersionStore.expired_revision",
+        at="store.machine.store:MultiVersionStore.expired_revision",
         old="rules.kept_revisions == HALVE",
         new="self.halves",
         rule="the rules of the store",
@@ -141,7 +141,7 @@ STORE = (
     ),
     Mutant(
         name="plain-put-drops-nothing",
-        at="machines.kv.machine:KeyValueMachine.apply_batch",
+        at="store.machine.machine:KeyValueMachine.apply_batch",
         old="self._drop_expired()",
         new="pass",
         rule="the rules of the store",

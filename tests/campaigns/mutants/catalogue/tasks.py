@@ -4,9 +4,9 @@ from tests.campaigns.mutants.mutant import Mutant
 
 ONCE = "each scheduled call and each result of a task takes effect once"
 CANCEL = "cancel tells whether it has prevented the call"
-SCHEDULING = "servicer.machine.scheduling"
-RUNNER = "servicer.tasks.runner:TaskRunner"
-TESTS = "tests/unit/servicer/scheduling/test_task_runner.py"
+SCHEDULING = "services.machine.scheduling"
+RUNNER = "services.tasks.runner:TaskRunner"
+TESTS = "tests/unit/services/scheduling/test_task_runner.py"
 
 TASKS = (
     Mutant(
@@ -91,7 +91,7 @@ TASKS = (
     ),
     Mutant(
         name="pause-does-not-wait-for-tasks",
-        at="core.replica.kinds.service_policy:ServicePolicy._lead",
+        at="services.upgrade.policy:ServicePolicy._lead",
         old="and self._running_tasks():",
         new="and False:",
         rule="a rollout repeats no attempt",
@@ -109,7 +109,7 @@ TASKS = (
     ),
     Mutant(
         name="hand-over-does-not-wait-for-tasks",
-        at="servicer.port.grpc_port:ServicePort.prepare_hand_over",
+        at="services.port.grpc_port:ServicePort.prepare_hand_over",
         old="if not self._task_runners or",
         new="if True or",
         rule="a rollout repeats no attempt",

@@ -3,12 +3,12 @@
 from tests.campaigns.mutants.mutant import Mutant
 
 RULE = "a failed step changes nothing"
-TESTS = "tests/unit/servicer/test_undo.py"
+TESTS = "tests/unit/services/test_undo.py"
 
 UNDOS = (
     Mutant(
         name="undo-skips-a-step",
-        at="servicer.machine.undo:_repeat_steps",
+        at="services.machine.undo:_repeat_steps",
         old="in steps:",
         new="in steps[1:]:",
         rule=RULE,
@@ -17,7 +17,7 @@ UNDOS = (
     ),
     Mutant(
         name="undo-repeats-steps-that-the-dump-has",
-        at="servicer.machine.undo_log:UndoLog._take_over",
+        at="services.machine.undo_log:UndoLog._take_over",
         old="del self.steps[: child.steps]",
         new="pass",
         rule=RULE,

@@ -2,7 +2,7 @@
 
 from tests.campaigns.mutants.mutant import Edit, Mutant
 
-PAUSE = "tests/unit/servicer/test_pause.py"
+PAUSE = "tests/unit/services/test_pause.py"
 OLD_ENTRIES = "code executes no entry that is too old for it"
 NOTHING_IN_A_PAUSE = "a pause changes no state"
 ONE_PROGRAM = "no slot meets two programs"
@@ -49,7 +49,7 @@ UPGRADES = (
     ),
     Mutant(
         name="terms-begin-without-prepared",
-        at="core.replica.kinds.service_policy:ServicePolicy._can_begin",
+        at="services.upgrade.policy:ServicePolicy._can_begin",
         old="self._preparations.missing(members, self.node.released_through)",
         new="False",
         rule=ONE_STATE,
@@ -58,7 +58,7 @@ UPGRADES = (
     ),
     Mutant(
         name="terms-begin-on-two-conversions",
-        at="core.replica.kinds.service_policy:ServicePolicy._can_begin",
+        at="services.upgrade.policy:ServicePolicy._can_begin",
         old="self._differing_conversions(members)",
         new="False",
         rule=ONE_STATE,
@@ -76,7 +76,7 @@ UPGRADES = (
     ),
     Mutant(
         name="member-stops-before-the-pause",
-        at="core.replica.driver.loop:ReplicaLoop._wait_for_leave",
+        at="slot_log.replica.driver.loop:ReplicaLoop._wait_for_leave",
         old="not granted.done()",
         new="False",
         rule=CLEAN_STOP,
@@ -94,7 +94,7 @@ UPGRADES = (
     ),
     Mutant(
         name="new-member-reruns-the-old-log",
-        at="core.replica.kinds.policies:RawPolicy.note_started",
+        at="slot_log.replica.policy:RawPolicy.note_started",
         old="self.node.withhold_beginning()",
         new="pass",
         rule="a new member starts from a snapshot",
@@ -103,7 +103,7 @@ UPGRADES = (
     ),
     Mutant(
         name="paused-leader-logs-old-commands",
-        at="core.replica.frames.router:FrameRouter.forwarded",
+        at="slot_log.replica.frames.router:FrameRouter.forwarded",
         old="self._policy.defers_frames",
         new="False",
         rule=OLD_ENTRIES,
@@ -112,7 +112,7 @@ UPGRADES = (
     ),
     Mutant(
         name="paused-member-sends-its-commands",
-        at="core.replica.frames.router:FrameRouter.turn",
+        at="slot_log.replica.frames.router:FrameRouter.turn",
         old="if self._policy.defers_frames:",
         new="if False:",
         rule=OLD_ENTRIES,
@@ -130,7 +130,7 @@ UPGRADES = (
     ),
     Mutant(
         name="pause-executes-commands",
-        at="servicer.machine.dispatch:Dispatcher.apply",
+        at="services.machine.dispatch:Dispatcher.apply",
         old="self._upgrades.serving",
         new="None if self._upgrades.are_too_old else self._upgrades.terms",
         rule=NOTHING_IN_A_PAUSE,
@@ -139,7 +139,7 @@ UPGRADES = (
     ),
     Mutant(
         name="pause-lets-the-time-pass",
-        at="servicer.machine.upgrades:Upgrades.follow",
+        at="services.machine.upgrades:Upgrades.follow",
         old="return not self.is_paused",
         new="return True",
         rule=NOTHING_IN_A_PAUSE,
@@ -148,7 +148,7 @@ UPGRADES = (
     ),
     Mutant(
         name="new-member-takes-old-slots",
-        at="core.replica.driver.apply_steps:ApplySteps.step",
+        at="slot_log.replica.driver.apply_steps:ApplySteps.step",
         old="not self._admit_next_slot()",
         new="False",
         rule=OLD_ENTRIES,
@@ -157,7 +157,7 @@ UPGRADES = (
     ),
     Mutant(
         name="new-member-takes-old-notices",
-        at="servicer.machine.upgrades:Upgrades.entries_in",
+        at="services.machine.upgrades:Upgrades.entries_in",
         old="NewForm)), WORK]",
         new="NewForm)), *([] if timeouts else [WORK])]",
         rule=OLD_ENTRIES,
@@ -166,12 +166,12 @@ UPGRADES = (
     ),
     Mutant(
         name="new-terms-follow-an-old-command",
-        at="core.replica.kinds.service_policy:ServicePolicy._lead",
+        at="services.upgrade.policy:ServicePolicy._lead",
         old="terms.are_too_old and not stays_paused and not has_applied_all",
         new="False",
         also=(
             Edit(
-                at="core.replica.kinds.service_policy:ServicePolicy._lead",
+                at="services.upgrade.policy:ServicePolicy._lead",
                 old="can_begin = stays_paused",
                 new="can_begin = terms.is_paused",
             ),
@@ -179,12 +179,12 @@ UPGRADES = (
         rule="some code can execute every log",
         why="new code is blocked by the command, and the earlier code stops at the terms behind it",
         tests=(
-            "tests/unit/servicer/test_rolling_pause.py::test_new_terms_never_follow_a_command_that_only_old_code_can_execute",
+            "tests/unit/services/test_rolling_pause.py::test_new_terms_never_follow_a_command_that_only_old_code_can_execute",
         ),
     ),
     Mutant(
         name="last-member-proposes-deadlines",
-        at="core.replica.replica:Replica._timer_frames",
+        at="slot_log.replica.replica:Replica._timer_frames",
         old="not self.policy.may_time_out()",
         new="False",
         rule=OLD_ENTRIES,
@@ -193,7 +193,7 @@ UPGRADES = (
     ),
     Mutant(
         name="idle-service-logs-the-time",
-        at="core.replica.timing.notices:Notices.must_precede",
+        at="slot_log.replica.timing.notices:Notices.must_precede",
         old="not all(map(is_upkeep, frames))",
         new="True",
         rule=OLD_ENTRIES,

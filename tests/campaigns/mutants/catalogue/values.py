@@ -10,7 +10,7 @@ SMALL_QUORUMS = (*COUPS, ("servers", 5), ("phase2", 2))
 VALUES = (
     Mutant(
         name="lowest-ballot-chosen",
-        at="core.paxos.preparing:Preparing.promised",
+        at="paxos.preparing:Preparing.promised",
         old="ballot > best[0]",
         new="ballot < best[0]",
         rule="rule 5",
@@ -19,7 +19,7 @@ VALUES = (
     ),
     Mutant(
         name="own-vote-preferred",
-        at="core.paxos.preparing:Preparing._choose",
+        at="paxos.preparing:Preparing._choose",
         old="and (state.decided or best is None or state.ballot > best[0])",
         new="",
         rule="rule 5",
@@ -28,7 +28,7 @@ VALUES = (
     ),
     Mutant(
         name="chunk-taken-for-the-whole",
-        at="core.paxos.preparing:Preparing._cover",
+        at="paxos.preparing:Preparing._cover",
         old="message.last is not None",
         new="False",
         rule="rule 5",
@@ -37,7 +37,7 @@ VALUES = (
     ),
     Mutant(
         name="promise-says-it-covers-all",
-        at="core.paxos.acceptor:Acceptor._chunk",
+        at="paxos.acceptor:Acceptor._chunk",
         old="last = slot - 1",
         new="pass",
         rule="rule 5",
@@ -45,7 +45,7 @@ VALUES = (
     ),
     Mutant(
         name="reported-slots-above-own-ignored",
-        at="core.paxos.preparing:Preparing.conclude",
+        at="paxos.preparing:Preparing.conclude",
         old="max(highest, first)",
         new="max(core.log.max_slot, first)",
         rule="rule 5",
@@ -54,7 +54,7 @@ VALUES = (
     ),
     Mutant(
         name="votes-below-watermark-not-reported",
-        at="core.paxos.acceptor:Acceptor._chunk",
+        at="paxos.acceptor:Acceptor._chunk",
         old="state is None",
         new="state is None or slot <= log.decided_through",
         rule="rule 5",
@@ -62,7 +62,7 @@ VALUES = (
     ),
     Mutant(
         name="decided-report-ignored",
-        at="core.paxos.preparing:Preparing.promised",
+        at="paxos.preparing:Preparing.promised",
         old="self._decisions.learn(slot, entry)",
         new="pass",
         rule="rule 5",
@@ -71,7 +71,7 @@ VALUES = (
     ),
     Mutant(
         name="learned-decisions-not-reported",
-        at="core.paxos.acceptor:Acceptor._chunk",
+        at="paxos.acceptor:Acceptor._chunk",
         old="if state.decided:",
         new="""
             if state.decided and state.ballot == NO_BALLOT:
@@ -83,7 +83,7 @@ VALUES = (
     ),
     Mutant(
         name="recovered-entries-survive-the-ballot",
-        at="core.paxos.leading:Leading.__init__",
+        at="paxos.leading:Leading.__init__",
         old="self._recovered = deque(mandate.entries)",
         new="""
             self._recovered = core.__dict__.setdefault("_recovered", deque())
@@ -103,7 +103,7 @@ VALUES = (
     ),
     Mutant(
         name="retransmitted-accept-differs",
-        at="core.paxos.leading:Leading._send_again",
+        at="paxos.leading:Leading._send_again",
         old="proposal.entry",
         new='Batch(b"")',
         rule="rule 2",
@@ -111,7 +111,7 @@ VALUES = (
     ),
     Mutant(
         name="batch-rebuilt-for-each-member",
-        at="core.paxos.leading:Leading._propose",
+        at="paxos.leading:Leading._propose",
         old="core.out.send_all(core.others, accept)",
         new="""
             for count, node in enumerate(core.others):

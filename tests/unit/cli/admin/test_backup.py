@@ -17,11 +17,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm._proto.maintenance_pb2 import SnapshotResponse
 from paxos_rsm.cli.admin import backup as module
-from paxos_rsm.core.datadir.backup_format import HEAD_BYTES, decode_backup_head, encode_head
-from paxos_rsm.core.wal.files import RealFiles
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.slot_log.datadir.backup_format import HEAD_BYTES, decode_backup_head, encode_head
+from paxos_rsm.slot_log.wal.files import RealFiles
+from paxos_rsm.v1.maintenance_pb2 import SnapshotResponse
 from tests.support.databases import database_of, random_store
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown
 

@@ -5,7 +5,7 @@
 
 from pathlib import Path
 
-from paxos_rsm.util.tls.tls import Tls, names_of, own_certificate
+from paxos_rsm.net.tls.tls import Tls, names_of, own_certificate
 from tests.unit.cli.helpers import refused, run
 
 

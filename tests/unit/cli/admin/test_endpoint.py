@@ -10,7 +10,7 @@ import re
 
 import pytest
 
-from paxos_rsm._proto.kv_pb2 import RangeRequest
+from paxos_rsm.v1.kv_pb2 import RangeRequest
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown, spawn
 
 
@@ -39,7 +39,7 @@ def test_the_measured_latency_does_not_include_imports():
         async def ask(*_, **fields):
             before = set(sys.modules)
             from paxos_rsm.client.transport.calls import ask_one
-            from paxos_rsm.rpc.services import message_types
+            from paxos_rsm.net.services import message_types
             message_types("KV/Range")
             print({name for name in sys.modules.keys() - before if "_pb2" in name or ".client" in name})
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.cli.helpers import run
-from tests.unit.settings.directories import put_data
+from tests.unit.config.directories import put_data
 
 
 def test_options_may_have_one_dash_and_switches_need_no_value(served):

@@ -13,8 +13,8 @@ import pytest
 
 from paxos_rsm.cli.admin.setup_folders import ClusterPlan, write_folders
 from paxos_rsm.config import load_config
+from paxos_rsm.config.open_ports import refuse_open_ports
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings.open_ports import refuse_open_ports
 
 pytestmark = pytest.mark.slow
 

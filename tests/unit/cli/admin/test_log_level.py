@@ -3,8 +3,8 @@
 ``shown`` runs a command and returns its JSON output. ``tap.says`` sets the response of a server to a method.
 """
 
-from paxos_rsm._proto.admin_pb2 import SetLogLevelRequest
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.v1.admin_pb2 import SetLogLevelRequest
 from tests.unit.cli.helpers import run, shown
 
 

@@ -13,7 +13,7 @@ import pytest
 from paxos_rsm.cli.admin.member import WHAT_TO_DO, _transfer_obstacle, find_member_id
 from paxos_rsm.client.cluster.members import MemberStatus
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.etcd.cluster_service import REFUSALS
+from paxos_rsm.server.etcd.cluster_service import REFUSALS
 from tests.stage import joining
 from tests.unit.cli.helpers import refused, run, shown
 

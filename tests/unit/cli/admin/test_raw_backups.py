@@ -60,7 +60,7 @@ def test_a_silent_server_gets_a_minute_and_then_no_other_is_asked(start, tmp_pat
     stages = leader, follower = start(2, make_machine=Counter, settings={"keepalive_timeout_ms": 100_000})
     follower.tap.says("Snapshot", None)
     # A blocked server neither sends nor answers keepalives.
-    monkeypatch.setattr("paxos_rsm.wire.http2.Connection.ping", lambda *_: None)
+    monkeypatch.setattr("paxos_rsm.net.builtin.http2.Connection.ping", lambda *_: None)
     message = refused(*save(stages, tmp_path), code=1)
     assert "no data for 60 s" in message
     assert "no other server" in message

@@ -11,19 +11,19 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame
-from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
-from paxos_rsm.core.paxos.ready import WriteCompacted, WriteDecidedThrough
-from paxos_rsm.core.paxos.types import Batch, join_frames
-from paxos_rsm.core.wal.files import RealFiles, open_read_only
-from paxos_rsm.core.wal.headers import RECORDS_START, segment_name
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.machines.user_code import determinism
+from paxos_rsm.paxos.ready import WriteCompacted, WriteDecidedThrough
+from paxos_rsm.paxos.types import Batch, join_frames
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
-from paxos_rsm.util import determinism
+from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame, register_frame
+from paxos_rsm.slot_log.datadir.backup_format import check_backup, read_slices
+from paxos_rsm.slot_log.wal.files import RealFiles, open_read_only
+from paxos_rsm.slot_log.wal.headers import RECORDS_START, segment_name
 from tests.unit.cli.data_directories import damage, opened
 from tests.unit.cli.helpers import run
-from tests.unit.core.datadir.helpers import accepted, backup_bytes, restored, snapshot_meta
+from tests.unit.slot_log.datadir.helpers import accepted, backup_bytes, restored, snapshot_meta
 
 DIR = Path("n1")
 RAISED = {

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.core.codec.frames import commands_frame, register_frame, timeouts_frame
-from paxos_rsm.core.paxos.ready import WriteDecidedThrough
-from paxos_rsm.core.paxos.types import Batch, join_frames
 from paxos_rsm.machines.base import CLOCK, Timeout
+from paxos_rsm.paxos.ready import WriteDecidedThrough
+from paxos_rsm.paxos.types import Batch, join_frames
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
+from paxos_rsm.slot_log.codec.frames import commands_frame, register_frame, timeouts_frame
 from tests.support.vault import START_MS, Vault, call_of
 from tests.unit.cli.data_directories import opened
 from tests.unit.cli.helpers import run
-from tests.unit.core.datadir.helpers import accepted
+from tests.unit.slot_log.datadir.helpers import accepted
 
 NOTE, RUIN, COUNT = (call_of("Do", text) for text in ("note", "ruin", "note last"))
 

@@ -2,16 +2,16 @@
 
 import pytest
 
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.cli.admin.load_test import LoadVerdict, try_to_load
-from paxos_rsm.inspection.saved_state import read_backup_at
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.pausing import logged_terms_of
-from paxos_rsm.servicer.machine.service_machine import parts_of
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.testing.inspection.saved_state import read_backup_at
 from tests.support.outbox import Outbox
 from tests.support.till import ADD, AT, Till, call_of, noticed
 from tests.unit.cli.helpers import ROOT, refused, run, shown
-from tests.unit.core.datadir.helpers import backup_bytes
+from tests.unit.slot_log.datadir.helpers import backup_bytes
 
 OUTBOX = "tests.support.outbox:Outbox"
 

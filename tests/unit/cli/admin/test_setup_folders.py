@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.cli.admin.setup_folders import INSTALLED, ClusterPlan, write_folders
 from paxos_rsm.config import OPTIONS, load_config
-from paxos_rsm.util.tls.tls import Tls, names_of, own_certificate
+from paxos_rsm.net.tls.tls import Tls, names_of, own_certificate
 from tests.manual import ROOT
 
 PLAN = ClusterPlan({"db1": ["127.0.0.1", "db1.example"], "db2": ["::1"], "db3": ["db3.example"]})

@@ -1,7 +1,7 @@
 """Responses of a real server. The tests have what etcdctl printed for them."""
 
-from paxos_rsm._proto import cluster_pb2, lease_pb2, watch_pb2
-from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.v1 import cluster_pb2, lease_pb2, watch_pb2
+from paxos_rsm.v1 import kv_pb2 as pb
 
 LEASE = 2324035562372581424
 

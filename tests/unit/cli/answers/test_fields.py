@@ -1,7 +1,7 @@
 """``-w fields`` prints responses as etcdctl does."""
 
-from paxos_rsm._proto import maintenance_pb2
 from paxos_rsm.cli.answers.fields import lines, mapping_lines
+from paxos_rsm.v1 import maintenance_pb2
 from tests.unit.cli.answers import samples
 
 

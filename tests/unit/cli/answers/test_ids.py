@@ -1,8 +1,8 @@
 """With ``--hex``, IDs are printed in hexadecimal."""
 
-from paxos_rsm._proto import cluster_pb2
 from paxos_rsm.cli.answers import fields
 from paxos_rsm.cli.answers.ids import with_hex_ids
+from paxos_rsm.v1 import cluster_pb2
 
 
 def test_only_ids_change_and_only_those_of_leases_are_padded():

@@ -2,8 +2,8 @@
 
 import json
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.answers.json import as_json, line
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.unit.cli.answers import samples
 
 HEADER = '"cluster_id":324952591200643719,"member_id":3319814642761637952,'

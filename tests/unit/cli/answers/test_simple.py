@@ -1,9 +1,9 @@
 """``-w simple`` prints responses as etcdctl does."""
 
-from paxos_rsm._proto import admin_pb2, maintenance_pb2
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.answers.simple import lines
 from paxos_rsm.cli.output import Style
+from paxos_rsm.v1 import admin_pb2, maintenance_pb2
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.unit.cli.answers import samples
 from tests.unit.cli.helpers import refusal
 

@@ -3,10 +3,10 @@
 import click
 from click.testing import CliRunner
 
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm._proto import maintenance_pb2
 from paxos_rsm.cli.answers.table import print_answer
 from paxos_rsm.cli.output import Style
+from paxos_rsm.v1 import kv_pb2 as pb
+from paxos_rsm.v1 import maintenance_pb2
 from tests.unit.cli.answers import samples
 
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, Put
+from paxos_rsm.store.machine.types import Compact, DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import queried, refused, run, values
 
 

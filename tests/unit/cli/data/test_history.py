@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+from paxos_rsm.store.machine.types import DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import queried, refused, run, shown
 
 

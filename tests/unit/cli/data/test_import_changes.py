@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.cli.data import import_changes
 from paxos_rsm.errors import UnknownOutcome
-from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, Put
+from paxos_rsm.store.machine.types import Compact, DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import refused, run, shown, stored, submitted, values
 
 PRUNE = "import", "-", "--prune", "a/"

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from paxos_rsm.cli.data import export_format
-from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+from paxos_rsm.store.machine.types import DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import refused, run, shown, stored, submitted, values
 
 

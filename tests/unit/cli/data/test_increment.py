@@ -1,6 +1,6 @@
 """``paxos-rsm incr`` against a simulated server."""
 
-from paxos_rsm.machines.kv.types import DeleteRange, Put
+from paxos_rsm.store.machine.types import DeleteRange, Put
 from tests.unit.cli.helpers import check_refused, refused, run, shown, stored, submitted, values
 
 

@@ -12,9 +12,9 @@ import sys
 import click
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.data.kv import bounds_of, complete_key, get
 from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.unit.cli.helpers import (
     check_refused,
     completed,

@@ -2,11 +2,11 @@
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.data.kv_requests import ask_store, range_to_pb
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import KeyValue, RangeResult
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.unit.cli.helpers import queried, submitted
 
 READ = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))

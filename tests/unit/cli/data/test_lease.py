@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm.locking import lease_ids
+from paxos_rsm.store.locking import lease_ids
 from tests.unit.cli.helpers import interrupted, refused, run, shown, stored
 
 

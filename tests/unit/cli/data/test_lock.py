@@ -12,7 +12,7 @@ import socket
 
 import pytest
 
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.loop import here
 from tests.unit.cli.helpers import check_refused, interrupted, refused, run, stored, submitted
 from tests.unit.client.taps import Tap
 
@@ -68,7 +68,7 @@ def test_losing_the_lock_ends_the_command_with_one_message(server, monkeypatch, 
             server.tap.silent = True
 
     monkeypatch.setattr("paxos_rsm.cli.data.lock.run_command", lambda *_: asyncio.Event().wait())
-    for module in ("client.leases", "locking.kept_alive"):
+    for module in ("client.leases", "store.locking.kept_alive"):
         monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", here().loop.time)
     here().run(lose())
     result = run(*line.split())

@@ -3,7 +3,7 @@
 import re
 from random import Random
 
-from paxos_rsm.machines.kv.types import Compact, Put
+from paxos_rsm.store.machine.types import Compact, Put
 from tests.unit.cli.helpers import queried, run, shown
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+from paxos_rsm.store.machine.types import DeleteRange, LeaseGrant, Put
 from tests.unit.cli.helpers import check_refused, refused, run, shown, stored, submitted, values
 
 FOLDER = "mv", "--prefix", "a/", "b/"

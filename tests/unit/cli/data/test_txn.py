@@ -8,9 +8,9 @@ import os
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.data.txn import parse_compare, parse_operation, read_txn
 from paxos_rsm.cli.failures import BadInput
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.unit.cli.helpers import refusal, refused, run, stored
 
 C = pb.Compare

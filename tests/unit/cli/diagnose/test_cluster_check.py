@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.cluster_check import ask_cluster, other_version
+from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.server.monitoring.problems.comparison import differences
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.v1 import admin_pb2 as pb
 from tests.unit.server.monitoring.reports import refusing, server
 
 NOBODY = "127.0.0.1:1"

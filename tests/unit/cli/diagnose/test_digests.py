@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from paxos_rsm._proto.admin_pb2 import StatusResponse
 from paxos_rsm.cli.diagnose.digests import digest_warning
+from paxos_rsm.v1.admin_pb2 import StatusResponse
 from tests.support.tallies import Tally
 from tests.unit.cli.helpers import run
 

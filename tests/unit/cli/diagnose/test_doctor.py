@@ -12,9 +12,9 @@ import pytest
 
 from examples.counter import Counter
 from paxos_rsm import __version__
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.diagnose import cluster_check, machine_check
 from paxos_rsm.cli.diagnose.cluster_check import ClusterReport
+from paxos_rsm.v1 import admin_pb2 as pb
 from tests.stage import settle, until
 from tests.support.lost_snapshots import without_snapshots
 from tests.unit.cli.helpers import refused, run, shown

@@ -8,10 +8,10 @@ import pytest
 from paxos_rsm.cli.diagnose import machine_check
 from paxos_rsm.cli.diagnose.machine_check import check_certificate, check_directory, check_machine
 from paxos_rsm.cli.failures import BadInput
-from paxos_rsm.core.replica.checks.forked_logs import LogForked
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.net.tls.certificates import end_of
+from paxos_rsm.slot_log.replica.checks.forked_logs import LogForked
 from paxos_rsm.util.os import file_io, optional_calls, resources
-from paxos_rsm.util.tls.certificates import end_of
 from tests.support.certificates import EXPIRED_DAYS, Authority
 from tests.unit.cli.data_directories import damage, opened, stopped_server
 

@@ -15,7 +15,7 @@ from examples.work_queue import WorkQueue
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.diagnose.status import as_json
 from paxos_rsm.client.cluster.members import MemberStatus
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
 from tests.unit.cli.helpers import run, shown
 
 

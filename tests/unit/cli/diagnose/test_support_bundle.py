@@ -9,7 +9,6 @@ import tarfile
 
 import pytest
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli.diagnose import support_bundle
 from paxos_rsm.cli.diagnose.support_bundle import (
     cluster_files,
@@ -18,8 +17,9 @@ from paxos_rsm.cli.diagnose.support_bundle import (
     without_secrets,
     write_bundle,
 )
+from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.util.logging import fields_text
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.v1 import admin_pb2 as pb
 
 
 def test_keys_passwords_and_private_keys_are_redacted_from_logs():

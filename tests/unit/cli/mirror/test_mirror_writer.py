@@ -9,15 +9,15 @@ from random import Random
 
 import pytest
 
-from paxos_rsm._proto.kv_pb2 import TxnRequest
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror import mirror_writer, mirroring
 from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirror.mirror_writer import nested
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.config import Tuning
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
 from paxos_rsm.testing import InProcessCluster
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.v1.kv_pb2 import TxnRequest
 from tests.unit.cli.mirror import two_clusters
 from tests.unit.cli.mirror.two_clusters import (
     copy_all,

@@ -6,15 +6,15 @@ mirror.
 
 import pytest
 
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror import mirroring
 from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirror.mirror_writer import RevisionWriter
 from paxos_rsm.cli.options import GlobalOptions
-from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.machine.machine import KeyValueMachine
 from paxos_rsm.testing import InProcessCluster
-from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.unit.cli.mirror import two_clusters
 from tests.unit.cli.mirror.two_clusters import copy_all, intercept, put, put_many, transact
 

@@ -4,16 +4,16 @@ import asyncio
 
 import pytest
 
-from paxos_rsm._proto import admin_pb2, maintenance_pb2
-from paxos_rsm._proto import cluster_pb2 as pb
 from paxos_rsm.client import AsyncClient, Member
 from paxos_rsm.client.cluster.members import add_member, ask_members, change_member, find_member, move_leader
 from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import InvalidArgument, Unavailable
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.v1 import admin_pb2, maintenance_pb2
+from paxos_rsm.v1 import cluster_pb2 as pb
 from tests.stage import simulated, staged_cluster
 from tests.unit.client.calls import LONG_S
-from tests.unit.lab.world.worlds import play
+from tests.unit.testing.world.worlds import play
 
 pytestmark = simulated
 

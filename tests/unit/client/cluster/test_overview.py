@@ -2,11 +2,11 @@
 
 from types import SimpleNamespace
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client import Problem
 from paxos_rsm.client.cluster.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
 from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import Unavailable
+from paxos_rsm.v1 import admin_pb2 as pb
 
 MEMBERS = [
     pb.MemberStatus(

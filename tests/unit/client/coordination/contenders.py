@@ -4,7 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from tests.stage import settle
-from tests.unit.locking.contenders import begin
+from tests.unit.store.locking.contenders import begin
 
 
 async def queued(locks):

@@ -9,10 +9,10 @@ import pytest
 from paxos_rsm import Busy, InvalidArgument
 from paxos_rsm.client.coordination import hold_key, waiters
 from paxos_rsm.client.watches.subscription import Subscription
-from paxos_rsm.locking import admission
+from paxos_rsm.store.locking import admission
 from tests.stage import simulated
 from tests.unit.client.coordination.contenders import holders, queued
-from tests.unit.locking.contenders import keys
+from tests.unit.store.locking.contenders import keys
 
 pytestmark = simulated
 

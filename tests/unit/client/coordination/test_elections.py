@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm import Leader, LeaseLost
 from tests.stage import simulated
 from tests.unit.client.coordination.contenders import until_queued
-from tests.unit.locking.contenders import keys
+from tests.unit.store.locking.contenders import keys
 
 pytestmark = simulated
 

@@ -13,13 +13,13 @@ from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
 from paxos_rsm.client.watches import watch_stream
 from paxos_rsm.client.watches.watch_stream import WatchStream
-from paxos_rsm.locking.admission import admitted
-from paxos_rsm.locking.queue_entries import in_order
 from paxos_rsm.machines.base import Timeout
-from paxos_rsm.machines.kv.types import DeleteRange
+from paxos_rsm.store.locking.admission import admitted
+from paxos_rsm.store.locking.queue_entries import in_order
+from paxos_rsm.store.machine.types import DeleteRange
 from tests.stage import TEST_S_MAX, settle, simulated
 from tests.unit.client.coordination.contenders import ann, holders, queued
-from tests.unit.locking.contenders import stored
+from tests.unit.store.locking.contenders import stored
 
 pytestmark = simulated
 
@@ -147,7 +147,7 @@ async def test_an_earlier_entry_with_the_same_key_does_not_hide_a_free_lock(clie
 async def test_no_hand_over_waits_for_a_timer(stage, clients, monkeypatch, seed):
     """After each burst of random steps, exactly those contenders hold the lock whom the stored queue admits."""
     random, locks = Random(seed), []
-    monkeypatch.setattr("paxos_rsm.locking.lease_ids._RANDOM", Random(seed))
+    monkeypatch.setattr("paxos_rsm.store.locking.lease_ids._RANDOM", Random(seed))
     kinds, length = ["w", "3", "rw", "rw2"][seed % 4], random.choice([5, 8, 14])
 
     def queue():

@@ -9,13 +9,13 @@ import pytest
 from paxos_rsm import Busy, DeadlineExceeded, InvalidArgument, LeaseLost, ResourceExhausted, UnknownOutcome
 from paxos_rsm.client.coordination.hold_key import WATCH_DELAY_S
 from paxos_rsm.client.coordination.remote_kv import RemoteKv
-from paxos_rsm.lab.local.in_process import maker
-from paxos_rsm.machines.kv.types import Compact
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.store.machine.types import Compact
+from paxos_rsm.testing.local.in_process import maker
 from tests.stage import settle, simulated, staged, until
 from tests.unit.client.coordination.contenders import ann, until_queued
 from tests.unit.client.interrupted import Desks
-from tests.unit.locking.contenders import begin, expire, granted, keys, watched
+from tests.unit.store.locking.contenders import begin, expire, granted, keys, watched
 
 pytestmark = simulated
 
@@ -26,7 +26,7 @@ TTL_S = 300
 @pytest.fixture
 async def kv(stage, monkeypatch):
     """A client whose leases use the simulated clock."""
-    for module in ("client.leases", "locking.kept_alive"):
+    for module in ("client.leases", "store.locking.kept_alive"):
         monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", asyncio.get_running_loop().time)
     async with stage.client(timeout_s=5) as client:
         yield client

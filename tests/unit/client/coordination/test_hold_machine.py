@@ -21,7 +21,7 @@ from paxos_rsm.client.coordination.hold import HoldAttempt
 from paxos_rsm.client.coordination.hold_machine import Action, Event, HoldMachine, State
 from paxos_rsm.client.coordination.lock_state import LockState
 from paxos_rsm.client.coordination.owners import HoldCaller, _lineage, this_caller
-from paxos_rsm.locking.admission import FIRST, Admission
+from paxos_rsm.store.locking.admission import FIRST, Admission
 from tests.campaigns.mutants.mutant import Edit, source_of
 from tests.support.forms import short_or_long
 
@@ -562,7 +562,7 @@ def test_no_interleaving_of_hand_overs_and_losses_ends_the_wrong_hold():
 # ---- planted bugs ---------------------------------------------------------------------------------------------
 
 MACHINE = "client.coordination.hold_machine:HoldMachine._transition"
-RULE = "locking.admission:Admission.admitted"
+RULE = "store.locking.admission:Admission.admitted"
 RELEASE = "client.coordination.owners:HoldOwners.to_release"
 PLAIN = "client.coordination.owners:HoldOwners.begin"
 REPLACE = "client.coordination.hold:HoldAttempt.replace"

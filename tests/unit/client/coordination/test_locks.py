@@ -1,4 +1,4 @@
-"""The client's locks: their leases, timeouts, and nothing left behind. tests/unit/locking has the recipe."""
+"""The client's locks: their leases, timeouts, and nothing left behind. tests/unit/store/locking has the recipe."""
 
 import asyncio
 import os
@@ -10,11 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
-from paxos_rsm.core.codec.frames import expire_frame
-from paxos_rsm.locking import lease_ids
+from paxos_rsm.slot_log.codec.frames import expire_frame
+from paxos_rsm.store.locking import lease_ids
 from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.contenders import until_queued
-from tests.unit.locking.contenders import begin, expire
+from tests.unit.store.locking.contenders import begin, expire
 
 pytestmark = simulated
 

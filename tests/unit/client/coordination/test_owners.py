@@ -17,7 +17,7 @@ from paxos_rsm.client.coordination.hold import HoldAttempt
 from tests.stage import settle, simulated
 from tests.unit.client.programs import in_thread
 from tests.unit.client.threads import run
-from tests.unit.locking.contenders import begin, keys
+from tests.unit.store.locking.contenders import begin, keys
 
 
 @pytest.fixture

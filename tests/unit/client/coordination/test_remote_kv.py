@@ -1,12 +1,12 @@
-"""The reads and watches of the recipe over a client, within a namespace. tests/unit/locking has its rules."""
+"""The reads and watches of the recipe over a client, within a namespace. tests/unit/store/locking has its rules."""
 
 from contextlib import aclosing
 
 from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.client.methods.recipe_client import RecipeClient
-from paxos_rsm.machines.kv.types import Compact
+from paxos_rsm.store.machine.types import Compact
 from tests.stage import simulated
-from tests.unit.locking.contenders import (
+from tests.unit.store.locking.contenders import (
     begin,
 )
 

@@ -14,10 +14,10 @@ from paxos_rsm.client.coordination.remote_kv import RemoteKv
 from paxos_rsm.client.coordination.waiters import SHORT_QUEUE
 from paxos_rsm.client.transport.stream import ServerStream
 from paxos_rsm.client.watches.subscription import Subscription
-from paxos_rsm.locking import admission
+from paxos_rsm.store.locking import admission
 from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.contenders import holders, queued
-from tests.unit.locking.contenders import begin, watched
+from tests.unit.store.locking.contenders import begin, watched
 
 pytestmark = simulated
 

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv import commands
 from paxos_rsm.client.kv.commands import (
     get_query,
@@ -20,6 +19,7 @@ from paxos_rsm.client.leases import GrantResult
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.util.tasks import start_task
+from paxos_rsm.v1 import kv_pb2 as pb
 
 HEADER = pb.ResponseHeader(cluster_id=1, member_id=2, revision=42, raft_term=3)
 STORED = pb.KeyValue(key=b"k", value=b"v", version=3, create_revision=5, mod_revision=9, lease=7)

@@ -3,8 +3,8 @@
 import pytest
 
 from paxos_rsm import Compare, GetResult, InvalidArgument, Op, RangeResult, TxnResult
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.namespace import Namespace
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.stage import simulated
 
 pytestmark = simulated

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from paxos_rsm import Compacted, DeadlineExceeded, InvalidArgument
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.namespace import ROOT
 from paxos_rsm.client.kv.scan import FIRST_LIMIT, AsyncScan
 from paxos_rsm.client.transport.reads import Answer
+from paxos_rsm.v1 import kv_pb2 as pb
 from tests.stage import simulated
 
 pytestmark = simulated

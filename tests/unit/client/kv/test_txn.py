@@ -2,10 +2,10 @@
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.kv.txn import Compare, Op, TxnBuilder, TxnResult, txn_command, txn_result
 from paxos_rsm.client.types import GetResult, KeyValue, PutResult, RangeResult
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.v1 import kv_pb2 as pb
 
 HEADER = pb.ResponseHeader(revision=42)
 STORED = pb.KeyValue(key=b"k", value=b"v", version=3, create_revision=5, mod_revision=9)

@@ -6,11 +6,11 @@ import math
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm._proto import lease_pb2 as pb
 from paxos_rsm.client.transport.calls import ATTEMPT_S, OPEN_MAX, Calls
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
-from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.rpc_stream import prefixed
+from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.net.builtin.rpc_stream import prefixed
+from paxos_rsm.v1 import lease_pb2 as pb
 from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S
 

@@ -7,10 +7,10 @@ import pytest
 
 from paxos_rsm import InvalidArgument
 from paxos_rsm.client.transport.connections import ConnectionPool
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.loop import here
 from tests.stage import simulated, staged
 from tests.unit.client.transport.distances import server_of, set_rtts, until
-from tests.unit.lab.world.worlds import play
+from tests.unit.testing.world.worlds import play
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -19,8 +19,8 @@ from paxos_rsm.client.transport.endpoints import (
     parse_endpoints,
 )
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.util.tls.tls import Tls
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.tls.tls import Tls
 
 
 def test_endpoints_are_split_normalized_and_deduplicated():

@@ -6,11 +6,11 @@ from functools import partial
 import pytest
 
 from paxos_rsm import AsyncClient, InvalidArgument, Unavailable
-from paxos_rsm._proto.kv_pb2 import LeaseKeepAliveResponse
 from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.transport.own_cluster import OwnCluster
-from paxos_rsm.wire.channel import ChannelCall
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.net.builtin.channel import ChannelCall
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.v1.kv_pb2 import LeaseKeepAliveResponse
 from tests.stage import settle, simulated, until
 
 pytestmark = simulated

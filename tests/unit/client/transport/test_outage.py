@@ -4,7 +4,7 @@ import logging
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.client.transport.outage import Outage, log
-from paxos_rsm.rpc.failures import NO_LOGIN
+from paxos_rsm.net.failures import NO_LOGIN
 
 
 async def test_one_line_when_no_server_can_be_reached_and_one_when_it_works_again(caplog):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport import own_cluster
 from paxos_rsm.client.transport.own_cluster import OwnCluster
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
+from paxos_rsm.v1 import session_pb2 as pb
 
 A, B, C, FOREIGN = 10, 11, 12, 99
 DOWN = RpcError(StatusCode.UNAVAILABLE, "no connection")

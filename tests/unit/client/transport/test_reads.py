@@ -4,9 +4,9 @@ import math
 
 import pytest
 
-from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.reads import Answer, PendingQueries, Query
 from paxos_rsm.errors import ClientError, DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.v1 import session_pb2 as pb
 
 
 class Driver:

@@ -8,7 +8,7 @@ import pytest
 
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
 from paxos_rsm.errors import SessionExpired, Unavailable, UnknownOutcome
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
 from tests.stage import settle, simulated, until
 from tests.unit.client.calls import LONG_S, SHORT_S, Journal, raw
 

@@ -14,7 +14,7 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.net.builtin.codes import StatusCode
 from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S, SHORT_S, Journal, raw
 

@@ -7,16 +7,16 @@ from random import Random
 
 import pytest
 
-from paxos_rsm._proto.admin_pb2 import StatusRequest, StatusResponse
 from paxos_rsm.client.cluster.members import STATUS
 from paxos_rsm.client.transport import survey
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning
-from paxos_rsm.lab.engine.bandwidth import Bandwidth
-from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.testing.engine.bandwidth import Bandwidth
+from paxos_rsm.testing.engine.loop import here
+from paxos_rsm.v1.admin_pb2 import StatusRequest, StatusResponse
 from tests.support.forms import long_only
 from tests.unit.client.transport.distances import server_of, set_rtts, until
-from tests.unit.lab.world.worlds import play
+from tests.unit.testing.world.worlds import play
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument, Tls, Unavailable
-from paxos_rsm.util.tls.certificates import issue
+from paxos_rsm.net.tls.certificates import issue
 from tests.support.certificates import EXPIRED_DAYS, HOSTS
 from tests.unit.client.calls import LONG_S
 

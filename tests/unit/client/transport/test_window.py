@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.window import Command, Window
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, SessionExpired, UnknownOutcome
+from paxos_rsm.v1 import session_pb2 as pb
 
 SESSION = 5 << 16
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from paxos_rsm import AsyncClient, Compacted, InvalidArgument
-from paxos_rsm._proto import session_pb2
 from paxos_rsm.client.transport.reads import PROBE_ID
+from paxos_rsm.v1 import session_pb2
 from tests.stage import simulated, until
 
 pytestmark = simulated

@@ -2,8 +2,6 @@
 
 from random import Random
 
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.wire import (
     COMMAND_OVERHEAD_BYTES,
     FRAME_HEAD_BYTES_MAX,
@@ -11,6 +9,8 @@ from paxos_rsm.client.transport.wire import (
     read_message,
     submit_message,
 )
+from paxos_rsm.v1 import kv_pb2
+from paxos_rsm.v1 import session_pb2 as pb
 
 CASES = 200
 SIZES = (*range(9), 127, 128, 2_047, 2_048, 16_383, 16_384, 70_000)

@@ -2,10 +2,10 @@
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2
-from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.watches.subscription import Subscription
 from paxos_rsm.errors import Compacted
+from paxos_rsm.v1 import kv_pb2
+from paxos_rsm.v1 import watch_pb2 as pb
 
 
 def put(key, revision, value=b"v"):

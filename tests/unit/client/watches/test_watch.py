@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from paxos_rsm import DeadlineExceeded, InvalidArgument
-from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.watches.watch import filters_of
+from paxos_rsm.v1 import watch_pb2 as pb
 from tests.stage import settle, simulated
 
 pytestmark = simulated

@@ -7,11 +7,11 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm import AsyncClient, Compacted, InvalidArgument, ResourceExhausted, Unavailable
-from paxos_rsm._proto import watch_pb2
-from paxos_rsm.api.sessions.session_service import SessionService
+from paxos_rsm.calls.sessions.session_service import SessionService
 from paxos_rsm.client.transport.failure_detector import FailureDetector, ServerTimeouts
 from paxos_rsm.client.transport.own_cluster import OwnCluster
 from paxos_rsm.client.watches import watch_stream
+from paxos_rsm.v1 import watch_pb2
 from tests.stage import settle, simulated, staged_cluster, until
 from tests.unit.client.calls import LONG_S
 from tests.unit.client.watches.cancellations import cancel_all

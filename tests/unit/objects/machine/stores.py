@@ -2,13 +2,13 @@
 
 import msgspec
 
-from paxos_rsm.api.kv_codec import KvCodec, encode_command
-from paxos_rsm.machines.kv.types import Txn
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
+from paxos_rsm.store.codec import KvCodec, encode_command
+from paxos_rsm.store.machine.types import Txn
 from tests.unit.objects.rounds import forms_begun
 
 

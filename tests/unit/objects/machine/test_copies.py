@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.objects.machine.copies import DECODE_REQUEST, CopyFeed, ObjectCopies
 from paxos_rsm.objects.machine.executor import Executor, Speculation
 from paxos_rsm.objects.machine.operations import DELETE
+from paxos_rsm.store.machine.types import Put
 from tests.unit.objects.machine.stores import addressed, empty_store, new_store, request, transaction
 from tests.unit.objects.rounds import AT, effects_of, execute
 

@@ -4,7 +4,6 @@ from itertools import count, pairwise
 
 import pytest
 
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.objects import Leased, Replicated, command
 from paxos_rsm.objects.definition import definition_of
@@ -13,6 +12,7 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects, _timer_base
 from paxos_rsm.objects.methods import RETURNED
+from paxos_rsm.store.codec import KvCodec
 from tests.unit.objects.rounds import AT, execute, forms_begun, time_out
 
 NOW_MS = 1_800_000_000_000

@@ -7,13 +7,13 @@ import pytest
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import Timeout
-from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.effects import Effect, Patch, apply_patches
 from paxos_rsm.objects.state.journal import Mutation
+from paxos_rsm.store.machine.types import Put
 from tests.unit.objects.machine.buggy_class import BUG, Sales
 from tests.unit.objects.machine.stores import (
     Shelf,

@@ -5,8 +5,8 @@ import msgspec
 from paxos_rsm.machines.base import VERSION, NewForm
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.objects.machine.stored_object import FORMED
-from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.unit.objects.rounds import AT
 

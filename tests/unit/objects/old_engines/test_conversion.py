@@ -4,16 +4,16 @@ import msgspec
 import pytest
 
 from paxos_rsm import Replicated, command
-from paxos_rsm.api.kv_codec import KvCodec
 from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_calls import ENCODE_CALL
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.old_notices import STRICT
+from paxos_rsm.objects.machine.replay.text_forms import text_form
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
-from paxos_rsm.objects.replay.old_notices import STRICT
-from paxos_rsm.objects.replay.text_forms import text_form
+from paxos_rsm.store.codec import KvCodec
 from tests.unit.objects.rounds import AT, as_released, call, effects_of, proposal
 
 DOWN = None

@@ -17,7 +17,7 @@ import pytest
 
 from paxos_rsm.objects import Replicated, query
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.determinism import leave_out_differences
+from paxos_rsm.objects.machine.replay.determinism import leave_out_differences
 
 log = logging.getLogger(__name__)
 clock = time.time

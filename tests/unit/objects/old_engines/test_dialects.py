@@ -7,7 +7,7 @@ from zlib import crc32
 
 import pytest
 
-from paxos_rsm.objects.replay.dialects import EARLIER, STANDARD, Dialect
+from paxos_rsm.objects.machine.replay.dialects import EARLIER, STANDARD, Dialect
 
 PRINTED = {(3, 11): 0x1EBFB79D, (3, 12): 0x045EA812, (3, 13): 0xF7C64339, (3, 14): 0x1822B255}
 """Checksums of the ``repr`` of all characters, as these versions of Python compute it."""

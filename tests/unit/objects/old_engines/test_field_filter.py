@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
-from paxos_rsm.objects.replay.field_filter import FieldFilter, NotYet
+from paxos_rsm.objects.machine.replay.field_filter import FieldFilter, NotYet
 
 
 class Colour(Enum):

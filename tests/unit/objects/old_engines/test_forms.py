@@ -6,7 +6,7 @@ from types import ModuleType, new_class
 import pytest
 
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.recipes import queue
 from tests.campaigns.programs.class_versions import FIRST, REFUSED, SAFE, made
 

@@ -17,7 +17,7 @@ from paxos_rsm.objects import Events, Replicated, command
 from paxos_rsm.objects.codec.instances import default_of
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.old_shapes import old_shape
+from paxos_rsm.objects.machine.replay.old_shapes import old_shape
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import Journal
 from tests.support.raised import raised

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from paxos_rsm.objects.replay.function_text import FunctionTexts
+from paxos_rsm.objects.machine.replay.function_text import FunctionTexts
 
 NUMBERS = count()
 SHOP = '''

@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.objects.replay.encodings import has_any_depth
+from paxos_rsm.objects.old_encoding.encodings import has_any_depth
 from paxos_rsm.objects.state.nesting import NESTING_MAX
 from paxos_rsm.objects.state.stack import retry_on_overflow
 from tests.unit.objects.places import (

@@ -13,7 +13,7 @@ import pytest
 from paxos_rsm import objects
 from paxos_rsm.errors import CommandFailed, MachineFailed
 from paxos_rsm.objects import Packing, Replicated, command, query
-from paxos_rsm.objects.replay.nondeterministic_exceptions import OURS, catches_accidents
+from paxos_rsm.objects.machine.replay.nondeterministic_exceptions import OURS, catches_accidents
 from paxos_rsm.objects.state.stack import is_on_dedicated_stack
 from tests.unit.objects.places import call, handling, interrupt, lenient, strict
 

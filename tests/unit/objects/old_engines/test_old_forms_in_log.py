@@ -9,7 +9,7 @@ from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.machines.internal import NO_VERSION
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.machine.local_class import LastRun
+from paxos_rsm.objects.machine.last_run import LastRun
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.stored_object import FORMED

@@ -10,7 +10,7 @@ from paxos_rsm.machines.base import Timeout
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.unit.objects.old_engines.first_edition import of_first_edition
 from tests.unit.objects.plain_classes import Account, Failing, ShopError, TooFew, account, with_old_log

@@ -2,7 +2,7 @@
 
 from paxos_rsm.objects import Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 
 
 def test_the_form_of_the_class_lacks_what_is_retired():

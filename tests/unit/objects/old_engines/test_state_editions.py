@@ -8,7 +8,7 @@ from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.machine.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.support.raised import raised
 from tests.unit.objects.machine.diary import AT, LOCAL, Diary, begin_form, call, restarted

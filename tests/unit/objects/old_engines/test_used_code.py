@@ -9,7 +9,7 @@ import paxos_rsm.recipes
 from paxos_rsm.objects import Leased, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END
-from paxos_rsm.objects.replay.used_code import used_code
+from paxos_rsm.objects.machine.replay.used_code import used_code
 from tests.unit.objects.places import lenient
 
 

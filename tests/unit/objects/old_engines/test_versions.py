@@ -3,13 +3,13 @@
 import pytest
 
 from examples.inventory import Inventory
-from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Events, Replicated, command
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.slot_log.codec.frames import decode_frame, timeouts_frame
 from tests.unit.objects.machine.alarm import AT, Alarm, call
 
 

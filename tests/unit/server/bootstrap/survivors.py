@@ -1,19 +1,19 @@
 """The data directory of the only surviving member of a cluster."""
 
-from paxos_rsm.api.kv_codec import KvCodec, encode_command
 from paxos_rsm.config import ServerConfig, Tuning
-from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame
-from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
-from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.paxos.quorum import QuorumSizes
-from paxos_rsm.core.paxos.ready import WriteAccepted, WriteCompacted, WriteDecided, WriteDecidedThrough
-from paxos_rsm.core.paxos.types import Ballot, Batch, ConfigChange, join_frames
-from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN
-from paxos_rsm.lab.engine.memory import MemoryFiles
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import LeaseGrant, Put
 from paxos_rsm.machines.sessions import SessionMachine
-from tests.unit.core.datadir.helpers import opened
+from paxos_rsm.paxos.membership import Configuration, Member
+from paxos_rsm.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.ready import WriteAccepted, WriteCompacted, WriteDecided, WriteDecidedThrough
+from paxos_rsm.paxos.types import Ballot, Batch, ConfigChange, join_frames
+from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame, register_frame
+from paxos_rsm.slot_log.datadir.snapshot_format import SnapshotMeta
+from paxos_rsm.slot_log.wal.segments import SEGMENT_BYTES_MIN
+from paxos_rsm.store.codec import KvCodec, encode_command
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.store.machine.types import LeaseGrant, Put
+from paxos_rsm.testing.engine.memory import MemoryFiles
+from tests.unit.slot_log.datadir.helpers import opened
 
 PATH = "/var/n1"
 CONFIG = ServerConfig(

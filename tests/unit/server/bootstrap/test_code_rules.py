@@ -8,16 +8,16 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from paxos_rsm.core.codec.frames import commands_frame, expire_frame, register_frame
-from paxos_rsm.core.paxos.messages import Decide
-from paxos_rsm.core.wal.small_files import payload_of, replace_file
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import SimpleVersionedMachine
 from paxos_rsm.machines.pausing import CodeHistory, logged_terms_of
 from paxos_rsm.machines.upgrade import TermsName
+from paxos_rsm.paxos.messages import Decide
 from paxos_rsm.server.bootstrap.code_file import MAGIC
 from paxos_rsm.server.bootstrap.machine_code import MachineCode
 from paxos_rsm.server.bootstrap.stored_log import StoredLog
+from paxos_rsm.slot_log.codec.frames import commands_frame, expire_frame, register_frame
+from paxos_rsm.slot_log.wal.small_files import payload_of, replace_file
 from tests.stage import settle, simulated, staged, staged_cluster, until
 from tests.support.rollouts import Members, running
 from tests.support.tallies import Tally

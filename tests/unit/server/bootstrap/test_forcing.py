@@ -4,19 +4,19 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.api.kv_codec import KvCodec
-from paxos_rsm.core.codec.frames import decode_frame
-from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.paxos.quorum import QuorumSizes
-from paxos_rsm.core.paxos.ready import WriteAccepted
-from paxos_rsm.core.paxos.types import Ballot, ConfigChange
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, LogDamaged, SnapshotDamaged
-from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
-from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.paxos.membership import Configuration, Member
+from paxos_rsm.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.ready import WriteAccepted
+from paxos_rsm.paxos.types import Ballot, ConfigChange
 from paxos_rsm.server.bootstrap.forcing import Loss, Survivor
-from tests.unit.core.datadir.helpers import power_losses, snapshot_missing
+from paxos_rsm.slot_log.codec.frames import decode_frame
+from paxos_rsm.store.codec import KvCodec
+from paxos_rsm.store.machine.machine import KeyValueMachine
+from paxos_rsm.testing.engine.memory import CrashMode, MemoryFiles
 from tests.unit.server.bootstrap.survivors import CONFIG, INCARNATION, LEASE, LOG, OLD, PATH, start, survivor
+from tests.unit.slot_log.datadir.helpers import power_losses, snapshot_missing
 
 
 def force(files, seed=1):

@@ -7,9 +7,9 @@ import pytest
 
 from paxos_rsm.client import AsyncClient
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.app import Server
+from paxos_rsm.slot_log.datadir.identity import Identity
 from paxos_rsm.testing import InProcessCluster
 from tests.unit.cli.helpers import run
 

@@ -3,10 +3,10 @@
 import asyncio
 from types import SimpleNamespace
 
-from paxos_rsm.core.datadir.identity import Identity
-from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.paxos.membership import Member
 from paxos_rsm.server.bootstrap import other_members
+from paxos_rsm.slot_log.datadir.identity import Identity
+from paxos_rsm.slot_log.wal.files import RealFiles
 from tests.stage import simulated, until
 from tests.unit.server.fakes import formed
 

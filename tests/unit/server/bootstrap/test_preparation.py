@@ -1,9 +1,9 @@
 import pytest
 
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import DirectoryUnusable
 from paxos_rsm.server.bootstrap.preparation import prepared
+from paxos_rsm.slot_log.wal.files import RealFiles
 
 
 async def test_a_start_completes_what_a_crash_has_left_half_set_aside(tmp_path):

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.core.datadir.identity import read_identity
-from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.paxos.membership import Configuration, Member
+from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.server.bootstrap.substitute import _is_obsolete
+from paxos_rsm.slot_log.datadir.identity import read_identity
 from tests.unit.server.bootstrap.survivors import INCARNATION, LOG, OLD, PATH, survivor
 
 OTHER = Member(0x222, 2, "n2", "http://h2:2")

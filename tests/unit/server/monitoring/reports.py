@@ -1,6 +1,6 @@
 """Status reports of healthy and troubled members."""
 
-from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.v1 import admin_pb2 as pb
 
 NOW = 1_800_000_000_000
 DAY = 86_400_000

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.api.callers.identity import CallOrigin
-from paxos_rsm.api.kv_codec import encode_command
-from paxos_rsm.machines.kv.types import CompareTarget, KvCompare, LeaseGrant, Put, Range, Txn
+from paxos_rsm.calls.callers.identity import CallOrigin
 from paxos_rsm.server.monitoring import busiest
 from paxos_rsm.server.monitoring.busiest import Busiest
+from paxos_rsm.store.codec import encode_command
+from paxos_rsm.store.machine.types import CompareTarget, KvCompare, LeaseGrant, Put, Range, Txn
 
 ANN, BOB = CallOrigin("a.example:1", "ann"), CallOrigin("b.example:2", "")
 

@@ -2,11 +2,11 @@
 
 import asyncio
 
-from paxos_rsm.core.replica.handle import ReplicaHandle
 from paxos_rsm.grpcio import scheduled
 from paxos_rsm.server.monitoring.problems import problems_of
-from paxos_rsm.servicer.machine.service_machine import parts_of
-from paxos_rsm.servicer.port.hosting import ServiceFigures
+from paxos_rsm.services.machine.service_machine import parts_of
+from paxos_rsm.services.port.hosting import ServiceFigures
+from paxos_rsm.slot_log.replica.handle import ReplicaHandle
 from tests.stage import simulated, staged, until
 from tests.support.outbox import Outbox, without_threads
 from tests.support.till import ADD, call_of

@@ -2,9 +2,9 @@
 
 import re
 
-from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring.problems import problems_of
 from paxos_rsm.server.monitoring.reported_states import notes
+from paxos_rsm.v1 import admin_pb2 as pb
 from tests.unit.server.monitoring.reports import server
 
 

@@ -5,10 +5,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from paxos_rsm.api.figures import MachineFigures
+from paxos_rsm.calls.figures import MachineFigures
+from paxos_rsm.net.builtin.memory_budget import Allocation, MemoryBudget
 from paxos_rsm.server.monitoring import samples
 from paxos_rsm.server.monitoring.samples import Sampler
-from paxos_rsm.wire.memory_budget import Allocation, MemoryBudget
 from tests.stage import simulated, staged, until
 
 pytestmark = simulated

@@ -6,15 +6,15 @@ import logging
 import aiohttp
 import pytest
 
-from paxos_rsm._proto import admin_pb2, kv_pb2, lock_pb2
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning
-from paxos_rsm.rpc.services import message_types
+from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.services import message_types
 from paxos_rsm.server.monitoring.slow_requests import KEY_BYTES_MAX
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.v1 import admin_pb2, kv_pb2, lock_pb2
 from tests.integration.raw import path_of
 from tests.stage import simulated, staged
-from tests.unit.lab.world.worlds import play
+from tests.unit.testing.world.worlds import play
 
 FAST_S, SLOW_S = 0.001, 0.8
 """Seconds for a sync. The simulated disk takes between half and one and a half times as long."""

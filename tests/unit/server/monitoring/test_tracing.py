@@ -14,13 +14,13 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from paxos_rsm._proto import kv_pb2
 from paxos_rsm.client import AsyncClient
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.monitoring import tracing
+from paxos_rsm.testing.local.ports import PortHolder
+from paxos_rsm.v1 import kv_pb2
 
 LOG_PARTS = ["queue", "disk", "quorum", "apply"]
 

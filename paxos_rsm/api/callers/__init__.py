@@ -1,4 +1,0 @@
-"""Owns the identity of callers: ``identity`` finds the user of a call, and ``signed_tokens`` has JSON Web Tokens.
-
-``api/rights.py`` checks what a user may do. It stands above this package, because the check may need a read.
-"""

@@ -1,0 +1,1 @@
+"""Commands that try a cluster out: ``cluster``, ``demo``, ``sim``, ``chaos``, ``check`` and ``bench``."""

@@ -1,0 +1,4 @@
+"""gRPC, HTTP and TLS. Knows nothing of Paxos.
+
+Read ``interface`` first. It has two implementations: ``builtin/`` and ``grpcio_channel``.
+"""

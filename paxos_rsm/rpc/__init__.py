@@ -1,1 +1,0 @@
-"""The gRPC services of ``protos/``, on either transport: ``wire/`` or grpcio. Read ``interface`` first."""

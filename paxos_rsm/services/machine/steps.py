@@ -1,0 +1,155 @@
+"""The one way by which the log changes a service's state.
+
+A *step* is a command, a run of ``on_deadline``, a scheduled command, or another change to the pending calls.
+
+A step is a function with its arguments. It is called as ``function(machine, inputs, *arguments)``, and:
+
+1. It gets its own microsecond, and logged clocks and random values. Before format 3, it gets neither.
+2. If it returns, the undo log keeps it, and a later undo may call it again. So its arguments must hold no object of
+   the state, and it must change nothing but the state. Its result must be hashable.
+3. If it raises StepFailed, the exception is reported, and its changes are undone if the terms say so. A batch of
+   scheduled commands takes these parts one by one, so that its failures share an undo.
+4. Any other exception stops the member.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+from paxos_rsm.machines.upgrade import FORMAT
+from paxos_rsm.services.machine.local_state import LocalState
+from paxos_rsm.services.machine.service import UsersService
+from paxos_rsm.services.machine.sources import LoggedSources, run_step
+from paxos_rsm.services.machine.step_failure import StepFailed
+from paxos_rsm.services.machine.terms import Terms
+from paxos_rsm.services.machine.undo import undo
+from paxos_rsm.services.machine.undo_log import UndoLog
+from paxos_rsm.services.machine.upgrades import Upgrades
+from paxos_rsm.util.muted_logs import muted_logs
+from paxos_rsm.util.running import RUNNING
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+RAISED = "%s raised an exception"
+RAISED_AND_KEPT = "%s raised an exception, and its changes so far remain"
+REMEDY = "End expected failures with context.abort, which needs no undo, or set undo_exceptions = False"
+
+
+class Steps:
+    """Runs the steps of one machine.
+
+    Invariant: ``undone_in`` follows from the log alone, even if an undo has not worked on this member.
+    """
+
+    def __init__(
+        self, upgrades: Upgrades, sources: LoggedSources, undo_log: UndoLog | None, local: LocalState
+    ) -> None:
+        """Only a declared state has an ``undo_log``."""
+        self._upgrades = upgrades
+        self._sources = sources
+        self.undo_log = undo_log
+        self._local = local
+        self.undone_in: dict[str, int] = {}
+        """By the name of a step, the latest slot in which one was undone."""
+
+    def run(
+        self,
+        machine: UsersService,
+        name: str,
+        slot: int,
+        function: Callable[..., T],
+        arguments: tuple[Any, ...],
+        arguments_bytes: int = 0,
+    ) -> T:
+        """Returns the function's result, or passes on its StepFailed. ``name`` is the path of its method."""
+        try:
+            return self.execute(machine, function, arguments, arguments_bytes)
+        except StepFailed as failed:
+            terms = self._upgrades.terms
+            if terms is not None and terms.undoes_exceptions:
+                self.report(machine, name, failed.error, RAISED)
+                self.undo(machine, name, slot, REMEDY)
+            else:
+                self.report(machine, name, failed.error, RAISED_AND_KEPT)
+            raise
+
+    def execute(
+        self,
+        machine: UsersService,
+        function: Callable[..., T],
+        arguments: tuple[Any, ...],
+        arguments_bytes: int = 0,
+    ) -> T:
+        """Like :meth:`run`, but after a StepFailed the caller must report it, and undo it before the next step."""
+        terms = self._upgrades.terms
+        undo_log = self._prepare_undo(machine, terms)
+        time_ms = vars(machine).get("time_ms", 0)  # the property would count this as a read by the user
+        RUNNING.step_ms = time_ms
+        began_at = self._local.clock()
+        try:
+            if terms is None or terms.format < FORMAT:
+                return function(machine, (time_ms, b"", 0), *arguments)
+            inputs = self._sources.next_step(time_ms)
+            result = run_step(inputs, function, machine, inputs, *arguments)
+        finally:
+            RUNNING.step_ms = None
+        if undo_log is not None:
+            step = (function, arguments, inputs, machine.cluster_version, hash(result))
+            undo_log.add(step, arguments_bytes, self._local.clock() - began_at)
+        return result
+
+    def try_out(
+        self, machine: UsersService, function: Callable[..., Any], arguments: tuple[Any, ...]
+    ) -> None:
+        """Runs a step between a failed one and its undo, only to learn whether it raises StepFailed too."""
+        inputs = self._sources.next_step(machine.time_ms)
+        with muted_logs(), self._local.observer.repeating():
+            run_step(inputs, function, machine, inputs, *arguments)
+
+    def report(self, machine: UsersService, name: str, error: Exception, message: str) -> None:
+        """Shows an uncaught exception in the log, to the observer, and in the metrics."""
+        with _as_part_of_step(machine):
+            log.error(message, name, exc_info=error)
+        self._local.observer.note_failed_step(name, error)
+        self.count_exception(machine, name)
+
+    def count_exception(self, machine: UsersService, name: str) -> None:
+        self._local.exceptions.add(name, machine.time_ms)
+
+    def undo(self, machine: UsersService, name: str, slot: int, remedy: str) -> None:
+        """Takes back all changes since the latest step that has returned. The terms must undo exceptions."""
+        if self.undo_log is not None:
+            with _as_part_of_step(machine):
+                undo(machine, self.undo_log, self._local, name, remedy)
+        self.undone_in[name] = slot
+        self._upgrades.undone_slot = slot
+
+    def _prepare_undo(self, machine: UsersService, terms: Terms | None) -> UndoLog | None:
+        """Returns None unless the terms undo exceptions."""
+        if self.undo_log is None:
+            return None
+        if terms is None or not terms.undoes_exceptions:
+            self.undo_log.begin_with(None)
+            return None
+        self.undo_log.prepare(machine)
+        return self.undo_log
+
+    def begin_after_load(self, dump: bytes | None) -> None:
+        """Call this when a snapshot has replaced the state. ``dump`` is None if it had to be converted."""
+        self.undone_in.clear()  # a cluster that was restored from a backup repeats slots
+        self._upgrades.undone_slot = 0
+        if self.undo_log is not None:
+            self.undo_log.begin_with(dump)
+
+
+@contextmanager
+def _as_part_of_step(machine: UsersService) -> Iterator[None]:
+    """Lets a server mark the log lines that it repeats after a restart."""
+    RUNNING.step_ms = machine.time_ms
+    try:
+        yield
+    finally:
+        RUNNING.step_ms = None

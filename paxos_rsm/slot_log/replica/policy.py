@@ -1,0 +1,211 @@
+"""What a kind of state machine may change in the replica. ``server/kinds.py`` chooses the policy.
+
+The store and raw machines have theirs here. Services and objects bring their own.
+"""
+
+from collections.abc import Callable, Container, Sequence
+from typing import ClassVar
+
+from paxos_rsm.machines.frames import FrameOutcome, TimedOut
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.machines.upgrade import ServicePhase
+from paxos_rsm.paxos.messages import Prepared, Stopping
+from paxos_rsm.paxos.node import Node
+from paxos_rsm.paxos.types import NodeId, Slot
+from paxos_rsm.slot_log.replica.checks.comparison import EQUAL, Difference
+from paxos_rsm.slot_log.replica.checks.state_check import StateCheck
+from paxos_rsm.slot_log.replica.pending_reads import PendingReads
+from paxos_rsm.slot_log.replica.replica_settings import ReplicaSettings
+from paxos_rsm.slot_log.replica.snapshots.snapshot_policy import SnapshotPolicy
+from paxos_rsm.slot_log.replica.snapshots.transfer import Transfer
+from paxos_rsm.slot_log.replica.surroundings import Peers
+from paxos_rsm.slot_log.replica.timing.notices import Notices
+from paxos_rsm.util.structs import mutable, record
+
+
+@record
+class Obstacle:
+    text: str
+    remedy: str
+
+    def __str__(self) -> str:
+        return f"{self.text}. {self.remedy}"
+
+
+@record
+class ReplicaParts:
+    """What a replica lends to its policy."""
+
+    node: Node
+    machine: SessionMachine
+    settings: ReplicaSettings
+    peers: Peers
+    notices: Notices | None
+    states: StateCheck | None
+    snapshots: SnapshotPolicy
+    transfer: Transfer
+    reads: PendingReads
+    ask_turn: Callable[[], None]
+    forget_sent: Callable[[], None]
+    """Makes this server send the frames of its sessions again."""
+    on_dropped: Callable[[Sequence[bytes]], None]
+    """Gets the forwarded frames that the leader has not accepted."""
+
+
+@mutable
+class Policy:
+    """The questions and hooks by which the replica and its driver adapt to a kind of state machine.
+
+    By default, frames go straight to the node, and every member executes their commands.
+    """
+
+    node: Node
+
+    may_block: ClassVar[bool] = False
+    """Whether commands and dumps are a user's code, which may block the event loop."""
+    answers_while_restoring: ClassVar[bool] = False
+    """Whether notices may call the state machine while a snapshot is being installed."""
+
+    @property
+    def phase(self) -> ServicePhase:
+        return ServicePhase.SERVING
+
+    @property
+    def defers_frames(self) -> bool:
+        """Whether this server must log no command now."""
+        return False
+
+    @property
+    def pause_remaining_ms(self) -> int:
+        """Milliseconds until the present pause times out. 0 without one."""
+        return 0
+
+    @property
+    def wants_pause(self) -> bool:
+        """Whether this member would pause the service, were it not for work of its own."""
+        return False
+
+    @property
+    def has_new_peers(self) -> bool:
+        """Whether a connected member has code that needs a pause."""
+        return False
+
+    def delay_pauses_while(self, task: str, is_busy: Callable[[], bool]) -> None:
+        """Lets the pause of an upgrade wait while this member leads, and ``is_busy`` returns True."""
+
+    @property
+    def conversions_differ(self) -> bool:
+        """Whether this member awaits a version for which two members have made different states of the same one."""
+        return False
+
+    @property
+    def difference_of_sources(self) -> Difference:
+        """How the old states differ, if that keeps a new version from beginning."""
+        return EQUAL
+
+    @property
+    def obstacle(self) -> Obstacle | None:
+        """Says what an upgrade waits for, and what the operator can do. None if this member knows of nothing."""
+        return None
+
+    def receive(self, sender: NodeId, message: Prepared | Stopping) -> None:
+        """Handles a message that only the members of a service send."""
+
+    def note_peer_down(self, peer: NodeId) -> None:
+        """Called when the last stream to a peer has closed."""
+
+    def tick(self, ticks: int, *, snapshots_fail: bool) -> bool:
+        """Does periodic work, and returns whether it needs a turn. ``snapshots_fail``: the last one has failed."""
+        return False
+
+    def admit_next_slot(self) -> bool:
+        """Returns whether this code may apply the next decided slot. If not, the member is blocked from now on."""
+        return True
+
+    def snapshot_to_fetch(self, peer: NodeId, at_least: Slot) -> tuple[NodeId, Slot] | None:
+        """May replace the node's choice of a peer and a slot. None: no snapshot would help yet."""
+        return peer, at_least
+
+    def may_time_out(self) -> bool:
+        """Whether the leader may propose the timeouts of expired timers now."""
+        return True
+
+    def deferred_sessions(self) -> Container[int]:
+        """Returns the sessions whose frames this policy defers. They must not expire."""
+        return ()
+
+    @property
+    def needs_turn(self) -> bool:
+        return False
+
+    def note_started(self, *, from_backup: bool) -> None:
+        """Called once the snapshot is loaded. ``from_backup``: the cluster was founded from a backup."""
+
+    def note_installed(self) -> None:
+        """Called once a fetched snapshot has replaced the state."""
+
+    def note_stopping(self) -> None:
+        """Called when the server begins to stop."""
+
+    def ask_to_leave(self, on_granted: Callable[[], None]) -> None:
+        """Called before the last snapshot. Calls back once the others no longer need this server's vote."""
+        on_granted()
+
+    def propose(self, frames: Sequence[bytes]) -> int:
+        """Proposes frames in order, or sends them to the leader. Returns how many were accepted."""
+        return self.node.propose(frames)
+
+    def intercept(self, forwarded: Sequence[bytes]) -> bool:
+        """May take another member's frames in place of the node. Returns whether it did."""
+        return False
+
+    def follow_leadership(self) -> None:
+        """Called in each turn, before the router sends frames."""
+
+    def release_frames(self) -> None:
+        """Called in each turn after that, to move deferred frames into the leader's queue."""
+
+    def note_proposed(self) -> None:
+        """Called in each turn, after the leader has assigned slots to the frames in its queue."""
+
+    def note_applied(self, slot: Slot, outcome: FrameOutcome) -> None:
+        """Called with the outcome of each applied frame that has no results."""
+
+
+class StorePolicy(Policy):
+    """The key-value store keeps all defaults."""
+
+    defers_frames = needs_turn = False  # every turn reads these, and constants are cheaper than properties
+
+
+@mutable
+class RawPolicy(Policy):
+    """The rules for a user's raw state machine. A gRPC service has further ones (``services/upgrade/``).
+
+    Its code can change at any restart. Invariant: new code does not execute entries that were meant for the old code.
+    """
+
+    notices: Notices | None
+    snapshots: SnapshotPolicy
+    states: StateCheck | None
+    is_stopping: bool = False
+
+    may_block: ClassVar[bool] = True
+
+    def may_time_out(self) -> bool:
+        """Only with a quorum, and not while stopping. The next code would meet timeouts that stay undecided."""
+        configuration = self.node.configuration
+        has_quorum = configuration is not None and configuration.is_phase2_quorum(self.node.links)
+        return has_quorum and not self.is_stopping
+
+    def note_stopping(self) -> None:
+        self.is_stopping = True
+
+    def note_started(self, *, from_backup: bool) -> None:
+        self.snapshots.wants_first_snapshot = not from_backup  # a backup serves as the first snapshot
+        if self.node.released_through:
+            self.node.withhold_beginning()  # code that the machine calls may have changed since slot 1
+
+    def note_applied(self, slot: Slot, outcome: FrameOutcome) -> None:
+        if type(outcome) is TimedOut:  # a notice may have raised the version, which calls for a snapshot
+            self.snapshots.timed_out(slot, self.states.cost_s if self.states else 0)

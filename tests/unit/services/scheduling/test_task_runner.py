@@ -1,0 +1,254 @@
+"""The leader's part of tasks, on real servers in simulated time. A test decides when each attempt ends."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+from paxos_rsm.machines.upgrade import ServicePhase
+from paxos_rsm.services.machine.service_machine import local_state_of, parts_of
+from tests.stage import simulated, staged_cluster, until
+from tests.support.planner import TIMEOUT_MS, Planner
+from tests.support.rollouts import Members, phase
+from tests.support.vault import call_of, text_of
+
+pytestmark = [simulated, pytest.mark.slow]
+
+TIMEOUT_S = TIMEOUT_MS / 1000
+
+
+class HeldWorkers:
+    """Stands in for the threads of all members."""
+
+    def __init__(self):
+        self.begun = []
+        self._ends = {}
+
+    def run(self, attempt, ended):
+        self.begun.append(attempt)
+        self._ends[attempt] = ended
+
+    def close(self):
+        pass
+
+    def end(self, index):
+        attempt = self.begun[index]
+        self._ends.pop(attempt)(attempt, attempt.run())
+
+    async def reach(self, count):
+        await until(lambda: len(self.begun) >= count)
+        assert len(self.begun) == count
+
+    def release(self, version=1):
+        def init(machine):
+            local_state_of(machine).new_workers = lambda: self
+
+        return type(
+            "Released", (Planner,), {"__module__": __name__, "code_version": version, "__init__": init}
+        )
+
+
+@asynccontextmanager
+async def cluster(size=3, **tuning):
+    workers = HeldWorkers()
+    async with staged_cluster(size, workers.release(), **tuning) as stages, AsyncExitStack() as stack:
+        yield Members(stages, stack), workers
+
+
+async def do(stage, expression):
+    return text_of(await stage.server.submit(call_of("Do", expression), timeout_s=60))
+
+
+def machine_of(stage):
+    return stage.replica.state.interfaces.original
+
+
+async def see(members, *texts):
+    await until(lambda: all(machine_of(each).seen == list(texts) for each in members))
+
+
+async def test_only_the_leader_runs_attempts_and_no_more_than_the_concurrency():
+    async with cluster() as (members, workers):
+        await do(members[1], "[self.send.schedule(each) for self in [self] for each in 'abc']")
+        await asyncio.sleep(TIMEOUT_S / 2)
+        await workers.reach(2)
+        workers.end(1)
+        await workers.reach(3)
+        workers.end(2)
+        workers.end(0)
+        await see(members, "b", "c", "a")
+
+
+async def test_an_outcome_and_the_next_start_share_a_slot():
+    async with cluster() as (members, workers):
+        await do(members[0], "[self.send.schedule(each, 'None') for self in [self] for each in 'abcd']")
+        await workers.reach(2)
+        slot = members[0].replica.state.applied_slot
+        workers.end(0)
+        workers.end(1)
+        await workers.reach(4)
+        assert members[0].replica.state.applied_slot == slot + 1
+
+
+async def test_a_call_begins_at_its_time():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('a', after=30)")
+        await asyncio.sleep(29.9)
+        assert workers.begun == []
+        await asyncio.sleep(0.2)
+        assert len(workers.begun) == 1
+
+
+async def test_a_timeout_frees_the_place_and_a_late_success_counts_once():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        await workers.reach(1)
+        await asyncio.sleep(TIMEOUT_S)
+        await workers.reach(2)
+        assert workers.begun[1].call.error == "TimeoutError"
+        workers.end(0)
+        workers.end(1)
+        await do(members[0], "self.note.schedule('end', after=1)")
+        await see(members, "a", "end")
+
+
+async def test_the_successor_of_a_cancelled_call_waits_for_its_attempt():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('old', key='k')")
+        await workers.reach(1)
+        await do(members[0], "self.send.cancel('k'), self.send.schedule('new', key='k')")
+        await asyncio.sleep(TIMEOUT_S / 2)
+        await workers.reach(1)
+        workers.end(0)
+        await workers.reach(2)
+        workers.end(1)
+        await see(members, "old", "new")
+
+
+async def test_a_cancelled_attempt_that_outlasts_its_hold_delivers_its_result(monkeypatch):
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a', key='k')")
+        await workers.reach(1)
+        await do(members[0], "self.send.cancel('k')")
+        wall = members[0].host.wall
+        monkeypatch.setattr(members[0].host, "wall", lambda now: wall(now) + 2 * TIMEOUT_S)
+        await asyncio.sleep(TIMEOUT_S / 2)
+        workers.end(0)
+        await do(members[0], "self.note.schedule('end', after=1)")
+        await until(lambda: "end" in machine_of(members[0]).seen)
+        assert machine_of(members[0]).seen == ["a", "end"]
+
+
+async def test_a_former_leader_reports_its_outcome():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        await workers.reach(1)
+        assert await members[0].replica.admin.hand_over()
+        await asyncio.sleep(TIMEOUT_S / 2)
+        workers.end(0)
+        await see(members, "a")
+        assert len(workers.begun) == 1
+
+
+async def test_the_next_leader_repeats_a_lost_attempt():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        await workers.reach(1)
+        await members.kill(0)
+        await asyncio.sleep(TIMEOUT_S)
+        await workers.reach(2)
+        first, second = workers.begun
+        assert (second.id, second.call.error) == (first.id, "Interrupted")
+        workers.end(1)
+        await see(members[1:], "a")
+
+
+@pytest.mark.parametrize("size", [1, 3])
+async def test_a_stopping_member_logs_the_outcome_and_begins_nothing(size):
+    async with cluster(size) as (members, workers):
+        await do(members[0], "self.send.schedule('a'), self.send.schedule('b', after=3600)")
+        await workers.reach(1)
+        stopping = asyncio.create_task(members[0].server.stop())
+        await asyncio.sleep(3)
+        workers.end(0)
+        await stopping
+        await members.start(0, workers.release())
+        await see(members, "a")
+        assert len(workers.begun) == 1
+
+
+@pytest.mark.parametrize("size", [1, 3])
+async def test_an_attempt_that_outlasts_a_stop_is_repeated_before_its_timeout(size, caplog):
+    async with cluster(size, shutdown_grace_ms=1000) as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        await workers.reach(1)
+        await members.deploy(0, workers.release())
+        await asyncio.sleep(TIMEOUT_S / 2)
+        _, second = workers.begun
+        assert second.call.error == "Interrupted"
+        assert any("begins" in line and second.call.id in line for line in caplog.messages)
+
+
+async def test_a_pause_waits_for_the_running_attempts_and_none_begins():
+    async with cluster() as (members, workers):
+        await do(members[0], "self.send.schedule('a'), self.send.schedule('b', after=5)")
+        await workers.reach(1)
+        await members.deploy(2, workers.release(2))
+        await asyncio.sleep(6)
+        assert (phase(members[0]), len(workers.begun)) == (ServicePhase.SERVING, 1)
+        assert ": send" in str(members[0].replica.status().obstacle)
+        workers.end(0)
+        await members.reach(ServicePhase.PAUSED, ServicePhase.PAUSED, ServicePhase.PREPARED)
+        for index in (1, 0):
+            await members.deploy(index, workers.release(2))
+        await workers.reach(2)
+        workers.end(1)
+        await see(members, "a", "b")
+
+
+@pytest.mark.parametrize(
+    ("upgraded", "after_s"), [([2], 0), ([2, 1], 2)], ids=["before the pause", "after its timeout"]
+)
+async def test_a_leader_that_stops_in_a_rollout_logs_its_outcomes_before_another_can_pause(upgraded, after_s):
+    async with cluster(pause_timeout_ms=3000) as (members, workers):
+        await do(members[0], f"self.send.schedule('a', after={after_s})")
+        for index in upgraded:
+            await members.deploy(index, workers.release(2))
+        await workers.reach(1)
+        await until(lambda: members[0].replica.status().obstacle)
+        deploying = asyncio.create_task(members.deploy(0, workers.release(2)))
+        await asyncio.sleep(2)
+        workers.end(0)
+        await deploying
+        if 1 not in upgraded:
+            await members.deploy(1, workers.release(2))
+        await until(lambda: machine_of(members[0]).seen or len(workers.begun) > 1)
+        assert len(workers.begun) == 1
+
+
+async def test_tasks_go_on_after_a_pause_has_timed_out():
+    async with cluster(pause_timeout_ms=3000) as (members, workers):
+        await do(members[0], "self.send.schedule('a', after=2)")
+        await members.deploy(2, workers.release(2))
+        await members.reach(ServicePhase.PAUSED, ServicePhase.PAUSED, ServicePhase.PREPARED)
+        await workers.reach(1)
+        assert phase(members[0]) is ServicePhase.SERVING
+
+
+async def test_an_outcome_that_exceeds_the_request_limit_fails_its_attempt():
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a', 'self.note.schedule(text * 5_000_000)')")
+        await workers.reach(1)
+        workers.end(0)
+        await workers.reach(2)
+        assert workers.begun[1].call.error == "RequestTooLarge"
+
+
+async def test_a_held_cluster_runs_commands_but_no_task():
+    async with cluster(1) as (members, workers):
+        parts_of(machine_of(members[0])).snapshots.holds_tasks = True
+        await do(members[0], "self.send.schedule('a')")
+        await members.deploy(0, workers.release())
+        await do(members[0], "self.note.schedule('b', after=5)")
+        await see(members, "b")
+        assert workers.begun == []
