@@ -51,12 +51,12 @@ from paxos_rsm.v1 import paxos_pb2 as pb
 PROTOCOL_VERSIONS = (1,)
 """Versions of the peer protocol that this code supports."""
 
-LEVEL = 10
+LEVEL = 11
 """The protocol level of this release. Every release raises it.
 
 A new message or command needs a gate only while members of the previous release may run.
 """
-LEVEL_MIN = 9
+LEVEL_MIN = 10
 """The level of the previous release. Members below it are refused."""
 
 TEXT_CHARS_MAX = 4_096
