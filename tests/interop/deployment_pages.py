@@ -111,13 +111,13 @@ def runbook(heading):
 
 
 def steps_of_the_bank():
-    install, set_up, _, *others = section(PAGE, "Set up the cluster")
+    install, _, *others = steps_of_the_store()
+    (set_up,) = section(PAGE, "Start the service")
     return [install, set_up, *others]
 
 
 def steps_of_the_store():
-    install, _, set_up, *others = section(PAGE, "Set up the cluster")
-    return [install, set_up, *others]
+    return section(PAGE, "Set up the cluster")
 
 
 def for_keys(commands):

@@ -1,4 +1,4 @@
-"""The examples of operate/monitor.md and operate/backup.md print what they show, on a cluster of the bank.
+"""The examples of operate/monitor.md and operate/backup.md print what they show, on the store or on the bank.
 
 So does the runbook's section on stuck calls.
 """
@@ -24,18 +24,24 @@ VARYING = re.compile(
 
 
 @pytest.fixture
-def reader(tmp_path):
-    """A Reader in the bank's folder, with a running cluster."""
-    shutil.copytree(ROOT / "examples/bank", tmp_path, dirs_exist_ok=True)
-    generate(tmp_path)
+def newcomer(tmp_path):
+    """A Reader who has not started a cluster yet."""
     with PortHolder() as holder:
         reading = Reader(tmp_path, holder.take_row(6)[0])
         reading.environment |= {"PAXOS_RSM_DIAL_TIMEOUT": "1m", "PAXOS_RSM_COMMAND_TIMEOUT": "1m"}
         try:
-            reading.start_cluster("paxos-rsm cluster --machine bank:Bank")
             yield reading
         finally:
             reading.close()
+
+
+@pytest.fixture
+def reader(newcomer, tmp_path):
+    """A Reader in the bank's folder, with a running cluster."""
+    shutil.copytree(ROOT / "examples/bank", tmp_path, dirs_exist_ok=True)
+    generate(tmp_path)
+    newcomer.start_cluster("paxos-rsm cluster --machine bank:Bank")
+    return newcomer
 
 
 def shown(block):
@@ -54,16 +60,20 @@ def test_the_page_on_monitoring(reader):
         assert_prints(reader, example)
 
 
-def test_a_backup_is_taken_rehearsed_and_restored(reader):
-    regular, single, rehearsal, check, restore = (block.text for block in blocks("docs/operate/backup.md"))
-    reader.type("paxos-rsm call Bank Deposit name=ann cents=500")
+def test_a_backup_is_taken_rehearsed_and_restored(newcomer):
+    reader = newcomer
+    regular, single, rehearsal, check, restore = (
+        block.text for block in blocks("docs/operate/backup.md", end="## Back up a service")
+    )
+    reader.start_cluster("paxos-rsm cluster")
+    reader.type("paxos-rsm put greeting hello")
 
     job, output = reader.start(*typed(regular))
     eventually(lambda: VARYING.sub("", shown(regular)) in VARYING.sub("", output.read_text()), "a backup")
     reader.kill(job)
     assert_prints(reader, single)
 
-    reader.type("paxos-rsm call Bank Deposit name=ann cents=1")  # the backup lacks it
+    reader.type("paxos-rsm put greeting bye")  # the backup lacks it
     reader.stop_cluster()
     create, serve = typed(rehearsal)
     peers = reader.here("http://127.0.0.1:2380")
@@ -77,6 +87,11 @@ def test_a_backup_is_taken_rehearsed_and_restored(reader):
     (line,) = typed(restore.replace("10.0.0.", "127.0.1.").replace("/var/lib/paxos", "paxos-rsm-cluster"))
     assert "set-aside/1" in reader.type(line)
     assert "sound" in reader.type("paxos-rsm verify paxos-rsm-cluster/n1/set-aside/1")
+
+
+def test_a_backup_of_the_bank_is_loaded(reader):
+    (backup,) = blocks("docs/operate/backup.md", "## Back up a service")
+    assert_prints(reader, backup.text)
 
 
 def test_a_failing_task_is_found_and_its_warning_ends(reader):

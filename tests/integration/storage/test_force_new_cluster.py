@@ -43,7 +43,7 @@ def test_the_surviving_server_continues_alone(new_cluster):
     # Without --yes, the server only explains what would be lost.
     expected = forced(server)
     assert "without n2, n3" in expected
-    assert "Lost is everything that the others decided without it" in expected
+    assert "is lost, even if it was acknowledged" in expected
     assert "Error: nothing was changed." in expected
 
     # With --yes, the command makes a cluster of one that has the data, and exits.

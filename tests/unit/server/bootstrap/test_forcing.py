@@ -76,8 +76,8 @@ def test_the_loss_is_described_in_advance_without_changing_the_directory():
     text = " ".join(loss.describe(PATH))
     assert "without n2, n3" in text
     assert "every slot up to 4, which it knows to be decided, and 2 more that it has accepted (5, 7)" in text
-    assert "In slots 6 it has nothing" in text
-    assert "Lost is everything that the others decided without it, acknowledged or not" in text
+    assert "no entries for slots 6" in text
+    assert "is lost, even if it was acknowledged" in text
     directory = start(files)
     assert directory.identity.incarnation == INCARNATION
     assert directory.recovered.slots.keys() == {1, 2, 3, 4, 5, 7}
