@@ -11,6 +11,7 @@ import pytest
 from paxos_rsm import AsyncClient, InvalidArgument
 from paxos_rsm.client.coordination.cron import CronTimetable
 from paxos_rsm.client.coordination.intervals import SLEEP_S_MAX
+from paxos_rsm.util.cron import CronTimes
 from tests.stage import simulated, until
 from tests.unit.client.runs import forever
 
@@ -54,6 +55,11 @@ async def run_briefly(fleet, clock, at, *arguments, **options):
     await fleet.clients[at].close()
 
 
+def test_a_range_of_one_value_with_a_step_matches_only_that_value():
+    """Older releases of cronsim read ``5-5/2`` as ``5-59/2``."""
+    assert CronTimes("5-5/2 * * * *", UTC).after_s(5 * 60) == 65 * 60
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "day", "expected"),
@@ -61,6 +67,8 @@ async def run_briefly(fleet, clock, at, *arguments, **options):
         ("30 2 * * *", "03-28", ["28 03:00+0200", "29 02:30+0200"]),
         ("15 30 2 * * *", "03-28", ["28 03:00+0200", "29 02:30+0200"]),
         ("30 * 28 * *", "03-28", ["28 01:30+0100", "28 03:30+0200"]),
+        ("0 */2 28 * *", "03-28", ["28 04:00+0200"]),
+        ("30 */2 31 * *", "10-31", ["31 02:30+0200", "31 02:30+0100"]),
         ("30 2 * * *", "10-31", ["31 02:30+0200", "01 02:30+0100"]),
         ("15 30 2 * * *", "10-31", ["31 02:30+0200", "01 02:30+0100"]),
         ("30 * 31 * *", "10-31", ["31 02:30+0200", "31 02:30+0100"]),
