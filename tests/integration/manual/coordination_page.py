@@ -52,6 +52,12 @@ def import_orders():
 def send_report(scheduled_at):
     work("report", scheduled_at)
 
+def send_mail(address):
+    if address == "ann@example.com":
+        work("mail", address)
+    else:
+        record("mail", address)
+
 def due_customers():
     return [SimpleNamespace(id=number) for number in range(12)]
 
@@ -293,3 +299,25 @@ def customers_are_spread_evenly(site):
         before = holds.get(customer, (0, 0))
         assert (token, each.pid) == before or token > before[0], (before, each)
         holds[customer] = token, each.pid
+
+
+def the_queue_loses_no_job(site):
+    """Two workers do each job once. If one of them is killed during a job, the other repeats it."""
+    workers = [site.launch(site.line("python mailer.py")) for _ in range(2)]
+    addresses = [f"user{number}@example.com" for number in range(10)]
+    with site.cluster.client(timeout_s=60) as kv:
+        for number, address in enumerate(addresses):
+            kv.put(f"queue/{number}", address)
+        eventually(lambda: not kv.range(prefix="queue/"), "an empty queue")
+        assert sorted(mail.detail for mail in site.records("mail")) == addresses
+
+        site.write("slow", "")
+        site.type(f"{site.line('paxos-rsm put queue/')} --command-timeout 1m --dial-timeout 1m")
+        (begun,) = eventually(lambda: site.records("slow-mail"), "a job in progress")
+        (busy,) = (worker for worker in workers if worker.pid == begun.pid)
+        site.kill(busy)
+        (site.folder / "slow").unlink()
+        eventually(lambda: not kv.range(prefix="queue/"), "the repeated job")
+    repeated = site.records("mail")[-1]
+    assert repeated.detail == begun.detail
+    assert repeated.pid != begun.pid

@@ -58,6 +58,7 @@ while True:
         page.the_task_never_overlaps,
         page.each_interval_has_one_report,
         page.one_machine_runs_the_crontab_line,
+        page.the_queue_loses_no_job,
         page.customers_are_spread_evenly,
     ],
 )
