@@ -1,6 +1,15 @@
 """An operator deploys changed programs in the situations that random faults rarely create.
 
 Every seed plays all scenes, without other faults. So no member may stop by itself, and no scene needs a way out.
+
+The scenes are:
+
+- The last member to get the new code has missed commands.
+- A member is killed as new terms begin, and returns with the earlier code.
+- An offer of terms is decided late, both outside and inside a pause. A resume is decided late too, and a pause shares
+  its slot with commands.
+- All members stop under load on a slow network, or an idle leader loses its quorum just before a deadline.
+- A migration gives another result on one host, and again after a restart.
 """
 
 import asyncio

@@ -1,4 +1,17 @@
-"""Checks the history of the service in ``errands_service.py``, and the attempts of its task."""
+"""Checks the history of the service in ``errands_service.py``, and the attempts of its task.
+
+These are its rules:
+
+- Each scheduled command takes effect once, in the order of the times, and never early. A failed step leaves no
+  change.
+- A repeating method runs at most once per period, and never stops.
+- Each task's result counts once, and comes from an attempt that has returned. A call keeps its ID, also across a
+  restore.
+- If ``cancel`` returns True, the call has not begun and never runs. A begun task gets no further attempt.
+- No attempt begins under a hold, and a pause grants none. No member exceeds ``concurrency``.
+- Once the faults have ended, every pending call ends, and new code retries the commands that have raised.
+- The rollout with clean stops repeats no attempt.
+"""
 
 import asyncio
 from dataclasses import dataclass, field
