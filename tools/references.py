@@ -21,6 +21,35 @@ from paxos_rsm.testing import InProcessCluster
 FOLDER = Path(__file__).resolve().parent.parent / "docs/reference"
 MARKER = "<!-- The rest of this page is generated: python -m tools.references -->"
 
+COMMON_SETTINGS = (
+    "name",
+    "data-dir",
+    "listen-client-urls",
+    "advertise-client-urls",
+    "listen-peer-urls",
+    "initial-advertise-peer-urls",
+    "initial-cluster",
+    "initial-cluster-token",
+    "initial-cluster-state",
+    "machine",
+    "listen-service-urls",
+    "listen-metrics-urls",
+    "log-level",
+    "log-format",
+    "quota-backend-bytes",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "cert-file",
+    "key-file",
+    "trusted-ca-file",
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "service-trusted-ca-file",
+    "insecure",
+)
+"""The flags that the page of settings lists first. All others count as rarely needed."""
+
 
 def escaped(text: str) -> str:
     """Returns plain text as Markdown, with flags as code."""
@@ -58,14 +87,26 @@ def setting(option: Option) -> tuple[str, str, str]:
 
 def settings() -> Iterator[str]:
     heading = "flag | default | meaning"
+    by_flag = {option.flag: option for option in OPTIONS}
+    common = [by_flag[flag] for flag in COMMON_SETTINGS]
+    rare = [option for option in OPTIONS if option.flag not in COMMON_SETTINGS]
     yield "## The server"
-    yield table(heading, (setting(option) for option in OPTIONS if not (option.tuning or option.tls)))
-    yield "## TLS"
-    yield "[The TLS page](../operate/security.md) shows how to use them. A switch needs no value: `--auto-tls`."
-    yield table(heading, (setting(option) for option in OPTIONS if option.tls))
-    yield "## Times, sizes and limits"
+    yield table(heading, (setting(option) for option in common if not (option.tuning or option.tls)))
+    yield "## The store"
     yield "All members should have the same values."
-    yield table(heading, (setting(option) for option in OPTIONS if option.tuning))
+    yield table(heading, (setting(option) for option in common if option.tuning))
+    yield "## TLS"
+    yield "[The TLS page](../operate/security.md) shows how to use them."
+    yield table(heading, (setting(option) for option in common if option.tls))
+    yield "## Rarely needed settings"
+    yield "### Network, logs, tracing and objects"
+    yield table(heading, (setting(option) for option in rare if not (option.tuning or option.tls)))
+    yield "### More about TLS"
+    yield "A switch needs no value: `--auto-tls`."
+    yield table(heading, (setting(option) for option in rare if option.tls))
+    yield "### Times, sizes and limits"
+    yield "All members should have the same values."
+    yield table(heading, (setting(option) for option in rare if option.tuning))
     yield "## Flags that are not settings"
     yield "A configuration file cannot contain these flags."
     server = cli.get_command(click.Context(cli), "server") or cli

@@ -3,6 +3,7 @@
 import click
 from click.shell_completion import get_completion_class
 
+from paxos_rsm.cli.app import Root
 from paxos_rsm.cli.options import subcommand
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.usage import SectionCommand
@@ -11,12 +12,13 @@ from paxos_rsm.util.os import system
 
 @click.command("help", cls=SectionCommand)
 @click.argument("words", nargs=-1, metavar="[COMMAND]...")
+@click.option("--all", "in_full", is_flag=True, help="List all commands, global options and exit codes.")
 @click.pass_context
-def help_(ctx: click.Context, words: tuple[str, ...]) -> None:
+def help_(ctx: click.Context, words: tuple[str, ...], in_full: bool) -> None:
     """Show the help of a command.
 
     Examples:
-      paxos-rsm help
+      paxos-rsm help --all
       paxos-rsm help lease grant
     """
     context = ctx.find_root()
@@ -26,7 +28,10 @@ def help_(ctx: click.Context, words: tuple[str, ...]) -> None:
         name, command, _ = context.command.resolve_command(context, [word, "--help"])
         if command is not None:
             context = click.Context(command, parent=context, info_name=name)
-    click.echo(context.get_help())
+    if in_full and isinstance(context.command, Root):
+        click.echo(context.command.get_full_help(context))
+    else:
+        click.echo(context.get_help())
 
 
 @click.command("version", cls=SectionCommand)

@@ -147,7 +147,7 @@ def test_client_commands_run_on_windows_and_the_server_refuses(cluster, monkeypa
         return done.stdout + done.stderr
 
     assert on_windows("--endpoints", cluster.endpoints[0], "lock", "l", "echo", "held") == "held\n"
-    assert "Servers:" in on_windows("--help")
+    assert "Servers:" in on_windows("help", "--all")
     assert on_windows("server", "--help").startswith("Usage: paxos-rsm server")
     assert on_windows("server") == (
         "Error: `server` runs servers, which need Linux or macOS. This system can only run client commands\n"

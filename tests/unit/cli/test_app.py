@@ -12,27 +12,39 @@ import click
 import pytest
 
 from paxos_rsm._version import __version__
-from paxos_rsm.cli.app import COMMANDS, FUNCTIONS, cli
+from paxos_rsm.cli.app import COMMANDS, EVERYDAY_COMMANDS, FUNCTIONS, cli
 from paxos_rsm.cli.options import global_options
 from paxos_rsm.errors import Unavailable
 from tests.unit.cli.helpers import ROOT, command, own_environment, refused, run, spawn
 
 
-def test_help_lists_every_command_under_its_heading():
-    result = run()
+def test_the_full_help_lists_every_command_under_its_heading():
+    result = run("help", "--all")
     assert result.exit_code == 0
     for heading, names in COMMANDS.items():
         assert f"\n{heading}:\n" in result.stdout
         for name in names:
             assert re.search(rf"^  {name} +[A-Z]", result.stdout, re.MULTILINE), name
-    assert run("-h").stdout == result.stdout
 
 
-def test_help_begins_with_the_first_steps_and_lists_commands_before_options():
+def test_help_fits_on_a_screen_and_leads_to_the_full_help():
     text = run("--help").stdout
-    first_screen = "\n".join(text.splitlines()[:24])
+    assert run().stdout == run("-h").stdout == text
+    assert len(text.splitlines()) <= 30
+    assert max(map(len, text.splitlines())) <= 80
     for step in ("cluster", "put", "get", "log"):
-        assert re.search(rf"^ +paxos-rsm {step} ", first_screen, re.MULTILINE)
+        assert re.search(rf"^ +paxos-rsm {step} ", text, re.MULTILINE)
+    for name in EVERYDAY_COMMANDS:
+        assert name in FUNCTIONS
+        assert f"\n  {name} " in text
+    assert "paxos-rsm help --all" in text
+
+
+def test_the_full_help_explains_global_options_and_exit_codes_after_the_commands():
+    text = run("help", "--all").stdout
+    options = text.partition("\nOptions:")[2]
+    assert [each.name for each in global_options() if not each.hidden and each.opts[0] not in options] == []
+    assert "Exit codes:" in options
     assert max(text.index(f"\n{heading}:") for heading in COMMANDS) < text.index("\nOptions:")
     assert max(map(len, text.splitlines())) <= 80
 
@@ -51,7 +63,7 @@ def test_help_cuts_off_no_summary_at_80_columns():
     groups = dict(summaries(cli))
     assert {(), ("member",), ("check",)} < set(groups)
     for path, sentences in groups.items():
-        text = "".join(run(*path, "--help").stdout.split())  # click's test runner has 80 columns
+        text = "".join(run("help", "--all", *path).stdout.split())  # click's test runner has 80 columns
         for name, sentence in sentences.items():
             assert name + "".join(sentence.split()) in text, (*path, name)
 
@@ -79,7 +91,7 @@ def test_global_options_follow_the_examples_by_name_only():
     for line in ("put", "lease", "lease grant"):
         own, _, rest = run(*line.split(), "--help").stdout.partition("Global options:")
         assert "Examples:" in own
-        assert re.findall(r"[\w-]+", rest) == [*flags, "See", "paxos-rsm", "--help"]
+        assert re.findall(r"[\w-]+", rest) == [*flags, "See", "paxos-rsm", "help", "--all"]
 
 
 @pytest.fixture
@@ -142,7 +154,7 @@ def test_help_does_not_import_grpc_or_run_the_garbage_collector():
 @pytest.mark.slow
 def test_help_imports_no_server_or_simulator():
     code = "import atexit, sys; atexit.register(lambda: print(*sys.modules, file=sys.stderr))"
-    modules = spawn("--help", code=code).stderr.decode()
+    modules = spawn("help", "--all", code=code).stderr.decode()
     assert "paxos_rsm.cli.app" in modules
     assert not re.findall(r"paxos_rsm\.(?:server|services|etcd|lab|testing|core\.replica)\S*", modules)
 
