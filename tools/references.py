@@ -99,9 +99,9 @@ def settings() -> Iterator[str]:
     yield "[The TLS page](../operate/security.md) shows how to use them."
     yield table(heading, (setting(option) for option in common if option.tls))
     yield "## Rarely needed settings"
-    yield "### Network, logs, tracing and objects"
+    yield "### General"
     yield table(heading, (setting(option) for option in rare if not (option.tuning or option.tls)))
-    yield "### More about TLS"
+    yield "### TLS details"
     yield "A switch needs no value: `--auto-tls`."
     yield table(heading, (setting(option) for option in rare if option.tls))
     yield "### Times, sizes and limits"

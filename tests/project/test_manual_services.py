@@ -30,7 +30,7 @@ def services(tmp_path):
                     (folder / name).write_text(text)
                 files.append(folder / block.file)
                 pages.add(page)
-    assert {"README.md", GUIDE, "docs/services/write.md"} <= pages
+    assert {GUIDE, "docs/services/write.md"} <= pages
     return files
 
 

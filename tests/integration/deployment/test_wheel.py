@@ -82,7 +82,7 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert run(command, "get", "greeting", "--endpoints", endpoint, cwd=tmp_path) == "greeting\nhello\n"
         assert cluster.terminate() == {"n1": 0}
 
-    # Without extras, it runs the README's examples. They install grpcio-tools.
+    # Without extras, it runs the README's example and the first service, which installs grpcio-tools.
     link_into(packages, {"grpcio-tools"})
     (tmp_path / "reader").mkdir()
     with PortHolder() as holder, closing(Reader(tmp_path / "reader", holder.take_row(6)[0])) as reader:
@@ -90,7 +90,8 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
         assert "ModuleNotFoundError" in reader.run("python -c 'import msgspec'")[1]
         reader.read("README.md")
-        assert reader.printed.endswith('{"name":"ann","cents":"620"}\n')
+        reader.read("docs/services/write.md", end="## Commands and queries")
+        assert reader.printed.endswith('{"name": "ann", "cents": "500"}\n')
 
         # With the extra `objects`, it runs the first replicated object.
         link_into(packages, {each.name for each in required(installed, "objects")} - without_extras)

@@ -34,6 +34,12 @@ def test_a_page_prints_what_it_shows(reader, page):
     assert reader.printed
 
 
+def test_the_program_of_the_front_page_prints_what_it_shows(reader):
+    reader.start_cluster("paxos-rsm cluster")
+    reader.read("docs/index.md")
+    assert reader.printed == "blue\n"
+
+
 def test_the_example_workers_find_the_cluster_in_the_environment(reader):
     def is_done(line):
         return "HELLO" in reader.type(line)
