@@ -46,6 +46,14 @@ class Stage:
         """Waits until the element with this selector contains the text."""
         self._wait(lambda: text in self.browser.text(selector), f"{text!r} on the page", selector)
 
+    def is_on_screen(self, selector: str) -> bool:
+        """Whether the user sees the top and the bottom of an element without scrolling."""
+        script = """const element = document.querySelector($0);
+            const { left, width, top, bottom } = element.getBoundingClientRect();
+            const seen = [top + 2, bottom - 2].map((y) => document.elementFromPoint(left + width / 2, y));
+            return seen.every((each) => element.contains(each));"""
+        return self.browser.run(script, selector)
+
     def _wait(self, condition, what: str, selector: str) -> None:
         try:
             eventually(condition, what)

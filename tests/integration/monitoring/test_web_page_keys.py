@@ -209,3 +209,95 @@ def test_a_deletion_at_the_compacted_revision_does_not_break_the_list(stage):
     stage.kv.compact(stage.kv.delete("edge/1").revision)
     stage.open("keys?prefix=edge/&deleted=100000")
     stage.shows("No key deleted", "#key-list")
+
+
+@pytest.mark.parametrize(
+    ("name", "listed"),
+    [
+        (b"a\x80", r"a\x80"),
+        (b"a\n", r"a\x0a"),
+        (b"a ", r"a\x20"),
+        ("ü".encode() + b"\xff", r"\xc3\xbc\xff"),
+        (rb"a\x80", r"a\x5cx80"),
+        (b"\\\x80\\xAB", r"\\x80\x5cxAB"),
+        (rb"C:\temp", r"C:\temp"),
+    ],
+)
+def test_a_key_is_found_as_the_list_shows_it(stage, name, listed):
+    stage.kv.delete(prefix="found/")
+    stage.kv.put(b"found/" + name, "wanted")
+    stage.kv.put("found/other", "")
+    stage.open("keys?prefix=found/")
+    stage.shows("2 keys", "#key-list")
+    assert f"found/{listed}" in stage.browser.text("#key-list ul").splitlines()
+    stage.browser.type("#key-list input", f"found/{listed}")
+    stage.shows("1 key", "#key-list")
+    stage.browser.click(f"found/{listed}")
+    stage.shows("wanted", "#key pre")
+
+
+def test_an_escape_in_the_name_of_a_new_key_is_a_byte_after_a_question(stage):
+    stage.open("keys?new")
+    stage.shows("New key", "#key")
+    stage.browser.type("#key input", r"escaped\x80")
+    stage.click("Create")
+    stage.shows("one byte", "#confirm")
+    stage.click("Create anyway", "#confirm")
+    stage.shows("version 1", "#key")
+    assert [kv.key for kv in stage.kv.range(prefix="escaped")] == [b"escaped\x80"]
+
+
+def test_a_key_of_200_kb_can_be_listed_edited_deleted_and_restored(stage):
+    key = "vast/" + "k" * 200_000 + "-one"
+    stage.kv.put(key, "first")
+    stage.kv.put(f"{key}-two", "neighbour")
+    stage.kv.put("vast/short", "")
+    stage.open("keys?prefix=vast/")
+    stage.shows("3 keys", "#key-list")
+    one, two, _ = stage.browser.text("#key-list ul").splitlines()
+    assert (one[-4:], two[-4:]) == ("-one", "-two")
+    assert len(one) < 400
+    stage.browser.click(one)
+    stage.edit("second")
+    stage.save()
+    stage.shows("version 2", "#key")
+    assert stage.is_on_screen("#key pre")
+    stage.click("Delete")
+    assert stage.is_on_screen("#confirm .danger")
+    stage.click("Delete", "#confirm")
+    stage.shows("was deleted", "#key")
+    stage.kv.delete(f"{key}-two")
+    stage.click("Refresh")
+    stage.click("Restore")
+    stage.click("Write", "#confirm")
+    stage.shows("version 1", "#key")
+    assert stage.kv.get(key).value == b"second"
+
+
+def test_a_name_that_no_address_can_hold_is_listed_with_advice(stage):
+    stage.kv.put(b"endless/" + b"\xff" * 700_000, "")
+    stage.open("keys?prefix=endless/")
+    stage.shows("too long for a browser", "#key-list li")
+
+
+def test_a_very_deep_folder_opens(stage):
+    folder = "deep/" * 20_000
+    stage.kv.put(f"{folder}key", "")
+    stage.open(f"keys?prefix={folder}")
+    stage.shows("1 key", "#key-list")
+
+
+@pytest.mark.parametrize(
+    "value",
+    ["[" * 30_000 + "]" * 30_000, '{"a":' * 30_000 + "1" + "}" * 30_000, json.dumps(["\n" * 100_000])],
+    ids=["lists", "objects", "escapes"],
+)
+def test_extreme_json_is_shown_whole(stage, value):
+    stage.kv.put("nested", value)
+    stage.open("keys?key=nested")
+    stage.shows(value[:20], "#key pre")
+    stage.browser.click("JSON")
+    if "Show all" in stage.buttons():
+        stage.click("Show all")
+    assert "\n" in sheet(stage)
+    assert "".join(sheet(stage).split()) == value

@@ -1,59 +1,28 @@
 """The web page with access control: logins that end, limited rights, and certificates."""
 
-import base64
-import json
 import ssl
 from functools import partial
-from http.client import HTTPConnection, HTTPSConnection
 
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.store.key_ranges import prefix_end
 from tests.integration.clients import DEADLINE_S
 from tests.integration.monitoring.page_stage import BROWSER_MARKS
+from tests.integration.monitoring.page_users import (
+    PASSWORD,
+    enable_access_control,
+    encoded,
+    log_in,
+    post,
+    signing_option,
+    submit_login,
+)
+from tests.integration.monitoring.reverse_proxy import reverse_proxy
 from tests.integration.monitoring.tls_tunnel import tls_tunnel
 from tests.integration.waiting import eventually, status_of
 from tests.support.certificates import Authority
 
 pytestmark = BROWSER_MARKS
-
-PASSWORD = "secret"
-PERMISSIONS = {
-    "ann": {"ann/": "READWRITE", "shared/": "READ", "drop/": "WRITE"},
-    "bob": {"shared/": "READ"},
-}
-
-
-def encoded(data):
-    return base64.b64encode(data).decode()
-
-
-def post(address, method, token="", tls=None, **request):
-    connection = HTTPSConnection(address, context=tls) if tls else HTTPConnection(address)
-    try:
-        connection.request(
-            "POST", f"/v3/{method}", json.dumps(request), {"Authorization": token} if token else {}
-        )
-        response = connection.getresponse()
-        answer = json.load(response)
-    finally:
-        connection.close()
-    assert response.status == 200, answer
-    return answer
-
-
-def enable_access_control(call):
-    for key in (b"ann/diary", b"shared/menu", b"shared/menu", b"private/plan"):
-        call("kv/put", key=encoded(key), value=encoded(b"text of " + key))
-    for name in ("root", *PERMISSIONS):
-        call("auth/user/add", name=name, password=PASSWORD)
-        call("auth/role/add", name=name)
-        call("auth/user/grant", user=name, role=name)
-        for prefix, kind in PERMISSIONS.get(name, {}).items():
-            key, end = encoded(prefix.encode()), encoded(prefix_end(prefix.encode()))
-            call("auth/role/grant", name=name, perm={"key": key, "range_end": end, "permType": kind})
-    call("auth/enable")
 
 
 def as_root(stage, method, **request):
@@ -64,18 +33,6 @@ def as_root(stage, method, **request):
 def end_login(stage, name):
     as_root(stage, "auth/user/changepw", name=name, password=PASSWORD)
     stage.shows("Log in", "#login")
-
-
-def submit_login(stage, name):
-    stage.shows("Log in", "#login")
-    stage.browser.type("#login [name=name]", name)
-    stage.browser.type("#login [name=password]", PASSWORD)
-    stage.click("Log in", "#login")
-
-
-def log_in(stage, name):
-    submit_login(stage, name)
-    stage.shows(f"Log out {name}", "header")
 
 
 def everything(stage):
@@ -276,3 +233,53 @@ def test_a_certificate_logs_its_user_in(stage, new_cluster):
         stage.browser.open(f"https://127.0.0.1:{port}/#/keys?key=shared/menu")
         log_in(stage, "bob")
         stage.shows("The user bob may read", "#key")
+
+
+def test_a_signed_token_logs_in_and_a_draft_survives_its_end(stage, new_cluster, tmp_path):
+    cluster = new_cluster(1, options={"auth-token": signing_option(tmp_path)})
+    cluster.start()
+    (address,) = cluster.endpoints
+    enable_access_control(partial(post, address))
+    stage.browser.open(f"http://{address}/#/keys?key=ann/diary")
+    log_in(stage, "ann")
+    stage.edit("signed")
+
+    # Any change of the users ends all signed tokens.
+    token = post(address, "auth/authenticate", name="root", password=PASSWORD)["token"]
+    post(address, "auth/role/add", token, name="new")
+    stage.shows("You are not logged in, so this page may be out of date", "#outdated")
+    log_in(stage, "ann")
+    assert (stage.draft(), stage.browser.text("#outdated")) == ("signed", "")
+    stage.save()
+    stage.shows("version 2", "#key")
+
+
+def test_a_server_that_cannot_sign_tokens_says_where_to_log_in(stage, new_cluster, tmp_path):
+    cluster = new_cluster(1, options={"auth-token": signing_option(tmp_path, only_verifies=True)})
+    cluster.start()
+    (address,) = cluster.endpoints
+    enable_access_control(partial(post, address))
+    stage.browser.open(f"http://{address}/")
+    submit_login(stage, "ann")
+    stage.shows("a server that has the private key", "#login")
+
+
+def test_the_page_works_in_a_folder_of_a_reverse_proxy_and_notices_when_the_server_stops(stage, new_cluster):
+    cluster = new_cluster(1)
+    cluster.start()
+    (server,) = cluster
+    enable_access_control(partial(post, server.endpoint))
+    with reverse_proxy(server.endpoint, "/paxos/") as address:
+        stage.browser.open(f"http://{address}/paxos/#/keys?key=ann/diary")
+        log_in(stage, "ann")
+        stage.click("Delete")
+        stage.click("Delete", "#confirm")
+        stage.click("Restore")  # the page finds the deletion with a watch
+        stage.click("Write", "#confirm")
+        stage.shows("version 1", "#key")
+        stage.shows("Seen by n1", "header")
+        server.kill()
+        stage.shows("n1 does not answer", "#outdated")
+        stage.click("Refresh")
+        stage.shows("The server does not answer", "#key")
+        stage.leave()

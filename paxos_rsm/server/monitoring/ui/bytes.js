@@ -25,6 +25,9 @@ const ONLY_BLANKS = /^[\s\p{Cf}]+$/u;
 const UNPRINTABLE = /(?<=[\p{ExtPict}\p{EMod}\ufe0f])\u200d(?=\p{ExtPict})|([\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/gu;
 // All spaces but a single plain one between words. A slash begins or ends a name.
 const UNCLEAR_SPACES = /(?! )\p{Zs}|(?<=^|[\s/]) | (?=$|[\s/])/gu;
+const ESCAPE = /\\x([0-9a-fA-F]{2})/;
+const BACKSLASH_LIKE_ESCAPE = /\\(?=x[0-9a-fA-F]{2})/g;
+const BRIEF_START_CHARS = 240, BRIEF_END_CHARS = 60;
 
 /** Decodes UTF-8. Returns null if the bytes are not valid, have control characters, or would look like nothing. */
 export function asReadableText(bytes) {
@@ -36,19 +39,35 @@ export function asReadableText(bytes) {
 /** Writes control characters as \x00, except for tabs and line ends. */
 export const withVisibleControls = (text) => text.replace(CONTROLS, (char) => escaped(fromText(char)));
 
-/** Returns text in one line for people: bytes that are not printable or easy to miss are written as \x00. */
+/** Returns text in one line for people: bytes that are not printable or easy to miss are written as \x00.
+ *
+ * So is a backslash that would look like such an escape. Different bytes therefore never have the same text.
+ */
 export const shown = (bytes) => printable(bytes).replace(UNCLEAR_SPACES, (char) => escaped(fromText(char)));
+
+/** Like `shown`, but leaves out the middle of a long name. */
+export function shownBriefly(bytes) {
+  const text = shown(bytes);
+  if (text.length <= BRIEF_START_CHARS + BRIEF_END_CHARS) return text;
+  return `${text.slice(0, BRIEF_START_CHARS)}…${text.slice(-BRIEF_END_CHARS)}`.toWellFormed();
+}
 
 function printable(bytes) {
   const text = asText(bytes);
-  if (text !== null) return text.replace(UNPRINTABLE, (char, hidden) => (hidden ? escaped(fromText(char)) : char));
-  return Array.from(bytes, (byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : escaped([byte]))).join("");
+  if (text === null) {
+    const oneCharPerByte = Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+    return withoutFalseEscapes(oneCharPerByte).replace(/[^ -~]/g, (char) => escaped([char.charCodeAt(0)]));
+  }
+  return withoutFalseEscapes(text).replace(UNPRINTABLE, (char, hidden) => (hidden ? escaped(fromText(char)) : char));
 }
 
-/** Returns the bytes in a field that was filled with `shown(original)`. \x00 is an escape only if that had some. */
-export function fromShown(text, original) {
-  if (shown(original) === asText(original)) return fromText(text);
-  const parts = text.split(/\\x([0-9a-f]{2})/);
+const withoutFalseEscapes = (text) => text.replace(BACKSLASH_LIKE_ESCAPE, (char) => escaped(fromText(char)));
+
+export const hasEscape = (text) => ESCAPE.test(text);
+
+/** The reverse of `shown`. */
+export function fromShown(text) {
+  const parts = text.split(ESCAPE);
   return Uint8Array.from(parts.flatMap((part, at) => (at % 2 ? parseInt(part, 16) : [...fromText(part)])));
 }
 
@@ -63,7 +82,7 @@ export function toHex(bytes) {
 /** Returns the bytes of hexadecimal digits with any white space. Throws an error with a sentence for the user. */
 export function fromHex(text) {
   const digits = text.replace(/\s+/g, "");
-  if (!/^([0-9a-f]{2})*$/i.test(digits)) throw new Error("Write bytes as pairs of the digits 0 to 9 and a to f.");
+  if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) throw new Error("Write bytes as pairs of the digits 0 to 9 and a to f.");
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
@@ -97,4 +116,8 @@ export function compare(one, other) {
 }
 
 /** Returns the first key after this one. */
-export const after = (key) => Uint8Array.of(...key, 0);
+export function after(key) {
+  const next = new Uint8Array(key.length + 1);
+  next.set(key);
+  return next;
+}

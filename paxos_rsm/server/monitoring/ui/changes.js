@@ -1,13 +1,13 @@
 /* Leads the user through a change of a key: asks first, shows that it is pending, and says what happened. */
 
-import { asText, fromBase64, shown } from "./bytes.js";
+import { asText, fromBase64, shownBriefly } from "./bytes.js";
 import { lastDeletion } from "./deletions.js";
 import { make } from "./dom.js";
 import { Denied } from "./errors.js";
 import { failure } from "./feedback.js";
 import { jsonError } from "./json_text.js";
 import { KeyWriter, Outcome } from "./key_writer.js";
-import { pending } from "./panel.js";
+import { pending, say } from "./panel.js";
 import { confirmed } from "./questions.js";
 import { isNamedAfterLease, leaseLeftMs } from "./reads.js";
 import { readRights } from "./rights.js";
@@ -16,6 +16,10 @@ import { period } from "./words.js";
 
 export const NOT_RESTORABLE = "This key was named after its lease, as the keys of locks, elections and groups are. "
   + "The page does not restore such keys, because that could bring back a released lock.";
+const LIKE_A_LOCK = "This key is named after its lease, as the keys of locks, elections and groups are.";
+const DELETES_LOCK = `${LIKE_A_LOCK} If you delete it, its holder loses the lock or its place, `
+  + "and another client may take over while the holder is still working.";
+const CHANGES_LOCK = `${LIKE_A_LOCK} Other clients rely on its value, such as the name of the holder.`;
 const REFRESH = "Refresh to see the key as it is now.";
 
 /** The changes that one view makes to a key. Each method shows its progress and its failure in `place`.
@@ -49,9 +53,9 @@ export class KeyChanges {
     this.#former = former;
     if (present) {
       const value = valueSheet(fromBase64(present.value));
-      place.replaceChildren(`${reason} The key now has:`, value, "Save again to replace it with your value.");
+      say(place, `${reason} The key now has:`, value, "Save again to replace it with your value.");
     } else {
-      place.replaceChildren(`${reason} Save again to create it.`);
+      say(place, `${reason} Save again to create it.`);
     }
   }
 
@@ -59,7 +63,7 @@ export class KeyChanges {
   async restore(kv, place) {
     const former = this.#former?.lease ? this.#former : kv;
     const refusal = await this.#write(fromBase64(kv.value), former, place);
-    if (refusal) place.replaceChildren(`${refusal.reason} ${REFRESH}`);
+    if (refusal) say(place, `${refusal.reason} ${REFRESH}`);
   }
 
   async create(bytes, place) {
@@ -67,18 +71,19 @@ export class KeyChanges {
     if (!refusal) return;
     if (!refusal.present) {
       this.#writer = new KeyWriter(this.key, undefined);
-      place.replaceChildren(`${refusal.reason} Create it again only if you need it a second time.`);
+      say(place, `${refusal.reason} Create it again only if you need it a second time.`);
       return;
     }
     const reason = refusal.outcome === Outcome.CONFLICT ? "This key exists already." : refusal.reason;
-    place.replaceChildren(`${reason} Open it to change it.`);
+    say(place, `${reason} Open it to change it.`);
   }
 
   async remove(place) {
-    if (!(await confirmed(`Delete ${shown(this.key)}?`, "Delete", { isDangerous: true }))) return;
+    const warning = isNamedAfterLease(this.#writer.seen) ? DELETES_LOCK : "";
+    if (!(await confirmed(`Delete ${shownBriefly(this.key)}?`, "Delete", { warning, isDangerous: true }))) return;
     const refusal = await this.#change(null, undefined, place);
     if (!refusal) return;
-    if (refusal.present) place.replaceChildren(`${refusal.reason} ${REFRESH}`);
+    if (refusal.present) say(place, `${refusal.reason} ${REFRESH}`);
     else this.#done("The key was already gone.");
   }
 
@@ -86,12 +91,12 @@ export class KeyChanges {
   async #write(bytes, former, place) {
     const { seen } = this.#writer;
     if (seen || !former?.lease) {
-      const note = seen?.lease ? "The key keeps its lease." : "";
-      const isAgreed = await this.#ask(bytes, "Write", { note, warning: jsonWarning(seen, bytes) });
+      const warnings = [seen && isNamedAfterLease(seen) ? CHANGES_LOCK : "", jsonWarning(seen, bytes)];
+      const isAgreed = await this.#ask(bytes, "Write", { note: leaseNote(seen, former), warning: warnings.join(" ").trim() });
       return isAgreed ? this.#change(bytes, undefined, place) : null;
     }
     if (isNamedAfterLease(former)) {
-      place.replaceChildren(NOT_RESTORABLE);
+      say(place, NOT_RESTORABLE);
       return null;
     }
     const leftMs = await pending(place, "Checking the key's lease…", () => leaseLeftMs(former.lease));
@@ -108,7 +113,7 @@ export class KeyChanges {
 
   #ask(bytes, action, { note, warning }) {
     const details = [valueSheet(bytes), note ? make("p", {}, note) : null];
-    return confirmed(`Write this value to ${shown(this.key)}?`, action, { warning, details });
+    return confirmed(`Write this value to ${shownBriefly(this.key)}?`, action, { warning, details });
   }
 
   /** Returns a refusal, `{outcome, reason, present, former}`, if the key has changed. Handles all other outcomes. */
@@ -121,7 +126,7 @@ export class KeyChanges {
       const state = this.#writer.isInDoubt
         ? "It is not known whether your change was made. If you try again, the page checks that first."
         : "Nothing was changed.";
-      place.replaceChildren(`${state} `, await this.#failure(error, lease));
+      say(place, `${state} `, await this.#failure(error, lease));
       return null;
     }
     switch (result.outcome) {
@@ -133,7 +138,7 @@ export class KeyChanges {
         return null;
       case Outcome.NOT_YET: {
         const state = result.present ? "is unchanged so far" : "does not exist now";
-        place.replaceChildren(`The server has not confirmed your change, and the key ${state}. Try again.`);
+        say(place, `The server has not confirmed your change, and the key ${state}. Try again.`);
         return null;
       }
       default:
@@ -165,8 +170,25 @@ export class KeyChanges {
     } else {
       reason = `Somebody else has ${present ? "changed" : "deleted"} this key meanwhile, so ${refused}.`;
     }
-    return { ...result, reason, former };
+    const expiry = present ? await expiryChange(this.#writer.seen ?? this.#former, present) : "";
+    return { ...result, reason: `${reason} ${expiry}`.trim(), former };
   }
+}
+
+/** A write never changes the lease of an existing key, even if it restores a version that had another one. */
+function leaseNote(current, restored) {
+  if (current?.lease) return "The key keeps its lease, and expires with it.";
+  return restored?.lease ? "The key no longer has a lease, and stays permanent." : "";
+}
+
+/** Says how the expiry of a key differs from that of the version that the user knows, if there is one. */
+async function expiryChange(known, present) {
+  if (present.lease === known?.lease) return "";
+  if (!present.lease) return "Its lease was removed, so it no longer expires.";
+  const change = known?.lease ? "It has another lease now" : "It has a lease now";
+  const leftMs = await leaseLeftMs(present.lease);
+  if (leftMs === null) return `${change}, which has just expired.`;
+  return `${change}, and expires in ${period(leftMs)} unless that is renewed.`;
 }
 
 /** Returns a warning if `bytes` would replace JSON with something else. */

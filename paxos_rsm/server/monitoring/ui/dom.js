@@ -15,12 +15,13 @@ export function make(tag, attributes = {}, ...children) {
     else if (value === true) element.setAttribute(name, "");
     else if (value !== false && value != null) element.setAttribute(name, value);
   }
-  element.append(...children.flat(Infinity).filter((child) => child != null).map(asNode));
+  for (const node of asNodes(children)) element.append(node);
   return element;
 }
 
-function asNode(child) {
-  return child instanceof Node ? child : document.createTextNode(child);
+function asNodes(children) {
+  return children.flat(Infinity).filter((child) => child != null)
+    .map((child) => (child instanceof Node ? child : document.createTextNode(child)));
 }
 
 /** Gives `element` these children, and changes only what differs. Focus, selection and scroll positions stay.
@@ -28,7 +29,7 @@ function asNode(child) {
  * Children must have no event listeners, because an element that stays keeps its own.
  */
 export function update(element, ...children) {
-  const fresh = children.flat(Infinity).filter((child) => child != null).map(asNode);
+  const fresh = asNodes(children);
   const present = [...element.childNodes];
   for (const extra of present.slice(fresh.length)) extra.remove();
   fresh.forEach((node, index) => {

@@ -3,7 +3,7 @@
 import { asReadableText, fromHex, fromText, toHex } from "./bytes.js";
 import { make } from "./dom.js";
 import { trying } from "./feedback.js";
-import { hasDraft } from "./panel.js";
+import { hasDraft, noticePlace } from "./panel.js";
 import { confirmed } from "./questions.js";
 
 /** Replaces the content of `box` with the editor. `changes` is the key's KeyChanges. `close` removes the editor. */
@@ -12,7 +12,7 @@ export function showEditor(box, value, changes, close) {
   const isText = text !== null && !text.includes("\r"); // a field replaces line ends such as \r\n
   const field = make("textarea", { "aria-label": "New value", rows: 12, spellcheck: "false" });
   field.defaultValue = isText ? text : toHex(value);
-  const said = make("div", { class: "error", role: "alert" });
+  const said = noticePlace();
   const save = () => trying(said, () => changes.save(isText ? fromText(field.value) : fromHex(field.value), said));
 
   async function cancel() {

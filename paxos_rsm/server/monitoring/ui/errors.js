@@ -27,6 +27,7 @@ const KINDS = [
   [/lease not found/, LeaseEnded, "The key's lease has just ended. Try again."],
   [/too many operations/, TooManyOperations, "The request has too many operations."],
   [/authentication failed/, Refusal, "The name or the password is wrong."],
+  [/verify-only key/, Refusal, "This server cannot sign tokens. Log in at a server that has the private key."],
   [/request is too large/, Refusal, "The key or its value is too large. Shorten it, or raise --max-request-bytes."],
   [/database space exceeded/, Refusal, "The store is full. Compact its history, delete keys or raise --quota-backend-bytes."],
 ];

@@ -3,16 +3,17 @@
 import { make } from "./dom.js";
 import { Denied, LoginNeeded } from "./errors.js";
 import { showLogin, whenLoggedIn } from "./login.js";
+import { say } from "./panel.js";
 import { readRights } from "./rights.js";
 
 whenLoggedIn(() => document.querySelectorAll(".needs-login").forEach((each) => each.remove()));
 
-/** Runs `work`, and shows its error in `place`. */
+/** Runs `work`, and shows its error as the panel's notice in `place`. */
 export async function trying(place, work) {
   try {
     await work();
   } catch (error) {
-    place.replaceChildren(await failure(error));
+    say(place, await failure(error));
   }
 }
 

@@ -3,7 +3,8 @@
 import { fromBase64, toBase64 } from "./bytes.js";
 import { deletions } from "./deletions.js";
 import { make } from "./dom.js";
-import { trying } from "./feedback.js";
+import { failure, trying } from "./feedback.js";
+import { noticePlace, reveal } from "./panel.js";
 import { before } from "./reads.js";
 import { valueSheet } from "./values.js";
 import { count, number } from "./words.js";
@@ -20,7 +21,12 @@ export function history(key, newest, changes) {
   async function showMore() {
     more.disabled = true;
     said.replaceChildren();
-    await trying(said, earlier);
+    try {
+      await earlier();
+    } catch (error) {
+      said.replaceChildren(await failure(error));
+      reveal(said);
+    }
     more.disabled = false;
   }
 
@@ -48,13 +54,13 @@ export function history(key, newest, changes) {
   }
 
   function entry(kv) {
-    const error = make("div", { class: "error", role: "alert" });
+    const error = noticePlace();
     const restore = () => trying(error, () => changes.restore(kv, error));
     return make("li", {},
       make("div", { class: "version" },
         make("span", { class: "note" }, `Revision ${count(kv.mod_revision)}`),
         changes && make("button", { type: "button", class: "not-while-editing", click: restore }, "Restore")),
-      valueSheet(fromBase64(kv.value)), error);
+      error, valueSheet(fromBase64(kv.value)));
   }
 
   return make("div", { class: "history" }, make("h3", {}, "History"), list, more, said);

@@ -1,6 +1,7 @@
 /* Checks JSON, and indents it without reading its numbers, which JavaScript would round. */
 
-const TOKENS = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
+const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
+const INDENTED_LEVELS = 20; // deeper levels stay in one line, because the indents grow with the square of the depth
 
 /** Returns why the text is not JSON, or "" if it is. `text` is null for bytes that are not UTF-8. */
 export function jsonError(text) {
@@ -20,8 +21,9 @@ export function indented(text) {
   for (const token of text.match(TOKENS)) {
     const isEnd = token === "}" || token === "]";
     const isFirst = before === "{" || before === "[";
+    const mayBreak = depth <= INDENTED_LEVELS;
     if (isEnd) depth--;
-    if (before === "," || isFirst !== isEnd) result += `\n${"  ".repeat(depth)}`;
+    if (mayBreak && (before === "," || isFirst !== isEnd)) result += `\n${"  ".repeat(depth)}`;
     result += token === ":" ? ": " : token;
     if (token === "{" || token === "[") depth++;
     before = token;

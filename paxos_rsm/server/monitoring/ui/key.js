@@ -7,7 +7,7 @@ import { make } from "./dom.js";
 import { showEditor } from "./editor.js";
 import { failure, trying } from "./feedback.js";
 import { history } from "./history.js";
-import { showInPanel } from "./panel.js";
+import { noticePlace, say, showInPanel } from "./panel.js";
 import { isNamedAfterLease, leaseLeftMs, read, reading } from "./reads.js";
 import { readRights } from "./rights.js";
 import { valueWithForms } from "./values.js";
@@ -17,8 +17,11 @@ const IN_DOUBT = "It is not known whether your change was made, so this value ma
 
 const note = (text) => make("p", { class: "note" }, text);
 
-/** Shows a key, or a hint if `key` is empty. `refreshed` is called whenever the key is read again. */
-export function showKey(key, refreshed, firstNotice = "") {
+/** Shows a key, or a hint if `key` is empty. `refreshed` is called whenever the key is read again.
+ *
+ * After a change, `firstNotice` is its notice, which may be empty.
+ */
+export function showKey(key, refreshed, firstNotice) {
   if (!key.length) {
     showInPanel(note("Choose a key to see its value and its history."));
     return;
@@ -27,12 +30,24 @@ export function showKey(key, refreshed, firstNotice = "") {
 
   async function load(notice) {
     const place = make("div", {}, note("Reading…"));
-    body.replaceChildren(notice ? make("p", { class: "warning-box", role: "status" }, notice) : "", place);
-    const content = await contentOf(key, again).catch(async (error) => [await failure(error, "You may not read this key.")]);
-    place.replaceChildren(...content);
+    const said = noticePlace({ class: "warning-box", role: "status" });
+    body.replaceChildren(said, place);
+    if (notice) say(said, notice);
+    try {
+      place.replaceChildren(...await contentOf(key, again));
+    } catch (error) {
+      const problem = await failure(error, "You may not read this key.");
+      if (notice === undefined) {
+        place.replaceChildren(problem);
+        return;
+      }
+      // By itself, the error would look like that of the change.
+      place.remove();
+      say(said, `${notice || "Your change was made."} The page could not read the key afterwards: `, problem);
+    }
   }
 
-  function again(notice = "") {
+  function again(notice) {
     refreshed();
     if (body.isConnected) load(notice);
   }
@@ -64,7 +79,7 @@ function present(key, kv, obstacle, again) {
   if (kv.lease) addLease(facts, kv.lease);
   if (obstacle) return [facts, valueWithForms(value), obstacleNote(obstacle), history(key, kv, null)];
   const changes = new KeyChanges(key, { seen: kv }, again);
-  const said = make("div", { class: "error", role: "alert" });
+  const said = noticePlace();
   const view = make("div", {}, valueWithForms(value), said,
     make("div", { class: "actions" },
       make("button", { type: "button", click: () => showEditor(box, value, changes, closeEditor) }, "Edit"),
@@ -74,8 +89,8 @@ function present(key, kv, obstacle, again) {
   /** A change in doubt may still arrive, so the view keeps `changes`, which can recognise it. */
   function closeEditor() {
     if (changes.isInDoubt) {
-      said.replaceChildren(IN_DOUBT);
       box.replaceChildren(view);
+      say(said, IN_DOUBT);
     } else {
       again();
     }
@@ -94,7 +109,7 @@ async function deleted(key, obstacle, again) {
   ];
   if (obstacle || isNamedAfterLease(kv)) return [...last, obstacleNote(obstacle || NOT_RESTORABLE), history(key, kv, null)];
   const changes = new KeyChanges(key, { former: kv }, again);
-  const said = make("div", { class: "error", role: "alert" });
+  const said = noticePlace();
   const restore = () => trying(said, () => changes.restore(kv, said));
   return [
     ...last, said,

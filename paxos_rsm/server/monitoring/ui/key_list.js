@@ -1,7 +1,7 @@
 /* The list of the key browser: one level of folders a page at a time, deleted keys, or the ranges that a user may read. */
 
 import { address, kindOf } from "./addresses.js";
-import { asText, compare, fromText, prefixEnd, shown, toBase64 } from "./bytes.js";
+import { asText, compare, fromText, prefixEnd, shown, shownBriefly, toBase64 } from "./bytes.js";
 import { deletedKeys } from "./deletions.js";
 import { make } from "./dom.js";
 import { Denied } from "./errors.js";
@@ -14,6 +14,7 @@ import { number, plural } from "./words.js";
 const PAGE_KEYS = 50;
 const LOOK_BACK = 100_000; // revisions in which deleted keys are looked for at first
 const LOOK_BACK_FACTOR = 10n;
+const ADDRESS_CHARS_MAX = 1_000_000; // browsers refuse much longer ones
 const FIRST_KEY = Uint8Array.of(0);
 const ONLY_BEGINNINGS = "The search matches only the beginning of a key, including its folders.";
 const LEFT_OUT = "This leaves out keys named after their lease, as those of locks, elections and groups are.";
@@ -102,12 +103,17 @@ function links(entries, view, open) {
   const attributes = ({ name, isFolder }) => (isFolder
     ? { href: address({ ...kindOf(view), prefix: name }), class: "folder" }
     : { href: address({ ...view, key: name }), "aria-current": compare(name, open) === 0 ? "true" : null });
-  return make("ul", {}, entries.map((entry) => make("li", {}, make("a", attributes(entry), label(entry.name, view.prefix)))));
+  return make("ul", {}, entries.map((entry) => make("li", {}, link(attributes(entry), label(entry.name, view.prefix)))));
+}
+
+function link(attributes, text) {
+  if (attributes.href.length <= ADDRESS_CHARS_MAX) return make("a", attributes, text);
+  return make("a", {}, text, make("p", { class: "note" }, "This name is too long for a browser. Use the command line."));
 }
 
 /** Dims the prefix, unless it is written differently within the name, as a space at its end is. */
 function label(name, prefix) {
-  const text = shown(name);
+  const text = shownBriefly(name);
   const known = text.startsWith(shown(prefix)) ? shown(prefix) : "";
   return [make("span", { class: "known" }, known), text.slice(known.length)];
 }

@@ -21,7 +21,7 @@ export const Outcome = Object.freeze({
  * created and deleted meanwhile. Only its history shows that, so the writer reads it before it repeats a change.
  */
 export class KeyWriter {
-  /** The changes that may have been made, as `{value, after}`. The key was unchanged at the revision `after`. */
+  /** The changes that may have been made, as `{value, lease, after}`. The key was unchanged at the revision `after`. */
   #attempts = [];
 
   constructor(key, seen) {
@@ -43,7 +43,7 @@ export class KeyWriter {
     const { kv, revision } = await readCurrent(this.key);
     const earlier = await this.#examine(value, kv);
     if (earlier.outcome !== Outcome.NOT_YET) return earlier;
-    this.#attempts.push({ value, after: revision });
+    this.#attempts.push({ value, lease: this.seen ? this.seen.lease : lease, after: revision });
     try {
       if (await this.#send(value, lease)) return { outcome: Outcome.DONE };
       // This may be no conflict: browsers send a request again if its connection breaks.
@@ -76,10 +76,8 @@ export class KeyWriter {
 
   async #outcomeOf(value, present) {
     if (present && this.#isSeen(present)) return Outcome.NOT_YET;
-    const presentValue = present ? present.value ?? "" : null;
-    if (this.#attempts.some((attempt) => attempt.value === presentValue)) {
-      return presentValue === value ? Outcome.DONE_UNANSWERED : Outcome.EARLIER_DONE;
-    }
+    const made = this.#attempts.find((attempt) => isResultOf(attempt, present));
+    if (made) return made.value === value ? Outcome.DONE_UNANSWERED : Outcome.EARLIER_DONE;
     for (const attempt of this.#attempts) {
       if (await this.#isInHistory(attempt)) return Outcome.REPLACED;
     }
@@ -87,12 +85,18 @@ export class KeyWriter {
   }
 
   /** An attempt can only be the next change of an existing key, but any creation of a missing one. */
-  async #isInHistory({ value, after }) {
-    for await (const { type, kv } of eventsAfter(this.key, after)) {
-      const written = type === "DELETE" ? null : kv.value ?? "";
-      if (this.seen) return written === value;
-      if (kv.version === "1" && written === value) return true;
+  async #isInHistory(attempt) {
+    for await (const { type, kv } of eventsAfter(this.key, attempt.after)) {
+      const isResult = isResultOf(attempt, type === "DELETE" ? undefined : kv);
+      if (this.seen) return isResult;
+      if (kv.version === "1" && isResult) return true;
     }
     return false;
   }
+}
+
+/** Whether an attempt leaves the key as this version, which is undefined for a missing key. */
+function isResultOf({ value, lease }, kv) {
+  if (!kv) return value === null;
+  return value === (kv.value ?? "") && lease === kv.lease;
 }

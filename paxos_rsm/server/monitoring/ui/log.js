@@ -1,9 +1,10 @@
 /* The newest entries of the slot log, worded as in `paxos-rsm log`. Every call is audited, so nothing here polls. */
 
-import { fromBase64, fromText, prefixEnd, shown, toBase64 } from "./bytes.js";
+import { after, fromBase64, fromText, prefixEnd, shown, toBase64 } from "./bytes.js";
 import { make } from "./dom.js";
 import { Denied } from "./errors.js";
 import { failure } from "./feedback.js";
+import { reveal } from "./panel.js";
 import { logPage } from "./server_api.js";
 import { count, plural, shortened } from "./words.js";
 
@@ -12,6 +13,7 @@ const ITEMS_SHOWN = 10, KEY_CHARS = 200;
 const view = document.getElementById("log");
 const [entriesBox, rows, note, older] = ["#log-entries", "tbody", "[role=status]", "#log-older"]
   .map((each) => view.querySelector(each));
+const expanded = new WeakSet(); // the entries that show all their commands
 let latestRequest = 0;
 
 view.querySelector("#log-refresh").addEventListener("click", () => showLog());
@@ -34,6 +36,10 @@ export async function showLog(slot = 0, newer = []) {
   const all = [...newer, ...entries];
   rows.replaceChildren(...logRows(all));
   note.replaceChildren(problem ?? (more ? "" : "This server has no older entries."));
+  if (error && newer.length) { // the button stays, for another try
+    reveal(note);
+    return;
+  }
   older.hidden = !more;
   older.onclick = () => showLog(next_slot, all);
 }
@@ -41,7 +47,8 @@ export async function showLog(slot = 0, newer = []) {
 /** Returns a row for each entry, newest first. Marks each ballot that is higher than all known ballots before it. */
 export function logRows(entries) {
   let highest = 0n;
-  return entries.toReversed().map(({ slot, ballot, commands = [] }) => {
+  return entries.toReversed().map((entry) => {
+    const { slot, ballot } = entry;
     const rank = (BigInt(ballot?.round ?? 0) << 64n) + BigInt(ballot?.node ?? 0);
     const rises = highest > 0n && rank > highest;
     if (rank > highest) highest = rank;
@@ -49,24 +56,47 @@ export function logRows(entries) {
       make("td", {}, slot),
       make("td", {}, ballot ? `${ballot.round}.${rank.toString(16).slice(-4)}` : "–",
         rises ? make("b", {}, "new ballot") : null),
-      make("td", {}, commands.length ? abbreviated(commands, commandLine) : "no-op"));
+      commandsCell(entry));
   }).reverse();
 }
 
-const abbreviated = (items, format) => items.slice(0, ITEMS_SHOWN).map(format)
-  .concat(items.length > ITEMS_SHOWN ? `… and ${count(items.length - ITEMS_SHOWN)} more` : []);
+/** Shows the first commands of an entry and the first operations of each transaction, with a button for the rest. */
+function commandsCell(entry) {
+  const { commands = [] } = entry;
+  if (!commands.length) return make("td", {}, "no-op");
+  const most = expanded.has(entry) ? Infinity : ITEMS_SHOWN;
+  const cell = make("td", { tabindex: -1 },
+    abbreviated(commands, most, (command) => commandLine(command, most)),
+    isLonger(commands, most) ? make("button", { type: "button", click: showAll }, "Show all") : null);
 
-function commandLine({ session, user, caller, ...command }) {
+  function showAll() {
+    expanded.add(entry);
+    const whole = commandsCell(entry);
+    cell.replaceWith(whole);
+    whole.focus({ preventScroll: true });
+  }
+
+  return cell;
+}
+
+/** Whether a list of commands, or a branch of a transaction in it, has more than `most` items. */
+const isLonger = (commands = [], most) =>
+  commands.length > most || commands.some((each) => isLonger(each.success, most) || isLonger(each.failure, most));
+
+const abbreviated = (items, most, format) => items.slice(0, most).map(format)
+  .concat(items.length > most ? `… and ${count(items.length - most)} more` : []);
+
+function commandLine({ session, user, caller, ...command }, most) {
   const origin = Object.entries({ session, user, caller }).filter(([, name]) => name)
     .map(([kind, name]) => `${kind} ${shown(fromText(`${name}`))}`).join(", ");
   return make("p", { class: command.op.endsWith("_session") && "session" },
-    make("code", {}, commandText(command)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
+    make("code", {}, commandText(command, most)), " ", make("span", { class: "note" }, origin && `[${origin}]`));
 }
 
-function commandText({ op, subject, key, range_end, size_bytes, conditions, success, failure: otherwise }) {
+function commandText({ op, subject, key, range_end, size_bytes, conditions, success, failure: otherwise }, most) {
   if (conditions !== undefined) {
-    const nested = (each) => (each.op === "txn" ? `(${commandText(each)})` : commandText(each));
-    const branch = (label, operations) => (operations ? `; ${label}${abbreviated(operations, nested).join(", ")}` : "");
+    const nested = (each) => (each.op === "txn" ? `(${commandText(each, most)})` : commandText(each, most));
+    const branch = (label, items) => (items ? `; ${label}${abbreviated(items, most, nested).join(", ")}` : "");
     return `txn: ${plural(conditions, "condition")}${branch("", success)}${branch("else ", otherwise)}`;
   }
   const end = rangeEndText(fromBase64(key), range_end);
@@ -76,7 +106,7 @@ function commandText({ op, subject, key, range_end, size_bytes, conditions, succ
 
 function rangeEndText(keyBytes, end) {
   if (end === toBase64(Uint8Array.of(0))) return "--from-key";
-  if (end === toBase64(Uint8Array.from([...keyBytes, 0]))) return ""; // the range holds only this key
+  if (end === toBase64(after(keyBytes))) return ""; // the range holds only this key
   return end === toBase64(prefixEnd(keyBytes)) ? "--prefix" : keyText(end);
 }
 

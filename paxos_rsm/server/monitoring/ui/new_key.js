@@ -1,10 +1,10 @@
 /* The form that creates a key. */
 
-import { compare, fromShown, fromText, shown } from "./bytes.js";
+import { compare, fromShown, fromText, hasEscape, shown, shownBriefly } from "./bytes.js";
 import { KeyChanges } from "./changes.js";
 import { make } from "./dom.js";
 import { trying } from "./feedback.js";
-import { hasDraft, showInPanel } from "./panel.js";
+import { hasDraft, noticePlace, showInPanel } from "./panel.js";
 import { confirmed } from "./questions.js";
 import { readRights } from "./rights.js";
 
@@ -16,12 +16,12 @@ export async function showNewKey(prefix, made) {
   name.defaultValue = shown(prefix);
   const value = make("textarea", { rows: 8, spellcheck: "false" });
   const limits = make("p", { class: "note", role: "status", hidden: true });
-  const said = make("div", { class: "error", role: "alert" });
+  const said = noticePlace();
   const button = make("button", { class: "primary" }, "Create");
   const form = make("form", { submit },
     make("label", {}, "Key ", name), make("label", {}, "Value ", value), limits, said,
     make("div", { class: "actions" }, button));
-  const typedKey = () => fromShown(name.value, prefix);
+  const typedKey = () => fromShown(name.value);
   let changes = null; // kept while the name stays, because it knows of unanswered attempts
 
   function submit(event) {
@@ -32,10 +32,8 @@ export async function showNewKey(prefix, made) {
   async function create() {
     if (!hasDraft()) throw new Error("Complete the key's name, or type a value.");
     const key = typedKey();
-    if (name.value.endsWith("/")) {
-      const warning = "The name ends with a slash, like that of a folder. A folder appears with its first key.";
-      if (!(await confirmed(`Create the key ${shown(key)}?`, "Create anyway", { warning }))) return;
-    }
+    const warning = nameWarning(name);
+    if (warning && !(await confirmed(`Create the key ${shownBriefly(key)}?`, "Create anyway", { warning }))) return;
     if (!changes || compare(changes.key, key) !== 0) {
       changes = new KeyChanges(key, {}, (notice) => form.isConnected && made(key, notice));
     }
@@ -57,4 +55,16 @@ export async function showNewKey(prefix, made) {
     name.addEventListener("input", () => showLimits(rights));
     if (!name.disabled) showLimits(rights); // otherwise the key is being saved
   });
+}
+
+/** Returns why the name in this field may not be what the user means, or "". */
+function nameWarning({ value, defaultValue }) {
+  const warnings = [];
+  if (value.endsWith("/")) {
+    warnings.push("The name ends with a slash, like that of a folder. A folder appears with its first key.");
+  }
+  if (hasEscape(value.replace(defaultValue, ""))) {
+    warnings.push("In a name, \\x and two hexadecimal digits stand for one byte. For a backslash, write \\x5c.");
+  }
+  return warnings.join(" ");
 }

@@ -1,6 +1,6 @@
 /* The first view: the state of the cluster, its problems, load, locks and slow requests. */
 
-import { fromBase64, shown } from "./bytes.js";
+import { fromBase64, shown, shownBriefly } from "./bytes.js";
 import { make, update } from "./dom.js";
 import { showPlots } from "./plots.js";
 import { serversSection } from "./servers.js";
@@ -130,7 +130,7 @@ function queue({ name, places = [], waiting = 0, other_holders = 0, is_group = f
   const wait = waiting === 1 ? "1 other waits" : `${count(waiting)} others wait`;
   const note = waiting ? `${wait}: ${names(places.slice(holders), waiting)}` : "no waiting clients";
   return make("li", {},
-    make("code", {}, shown(fromBase64(name))),
+    make("code", {}, shownBriefly(fromBase64(name))),
     make("span", {}, state, make("b", {}, names(places.slice(0, holders), holders))),
     is_group ? null : make("span", { class: "note" }, note));
 }

@@ -17,6 +17,20 @@ export function whenPanelChanges(callback) {
   new MutationObserver(callback).observe(panel, { childList: true, subtree: true });
 }
 
+/** Returns an empty place for what `say` tells about a change. */
+export const noticePlace = (attributes = { class: "error", role: "alert" }) =>
+  make("div", { ...attributes, "data-notice": true });
+
+/** Shows the panel's only notice about a change in `place`, and scrolls to it. */
+export function say(place, ...content) {
+  if (!place.isConnected) return; // the user has left, and the panel's notice is about something else
+  for (const earlier of panel.querySelectorAll("[data-notice]")) earlier.replaceChildren();
+  place.replaceChildren(...content);
+  reveal(place);
+}
+
+export const reveal = (element) => element.scrollIntoView({ block: "nearest" });
+
 export const isPending = () => panel.querySelector(".pending") !== null;
 
 /** Runs `work` while `place` shows `text`, and the panel accepts neither clicks nor typing. Returns its result. */
@@ -24,13 +38,13 @@ export async function pending(place, text, work) {
   const focused = document.activeElement;
   const controls = [...panel.querySelectorAll("button, textarea, [type=text]")].filter((each) => !each.disabled);
   for (const control of controls) control.disabled = true;
-  place.replaceChildren(make("span", { class: "pending" }, text));
+  say(place, make("span", { class: "pending" }, text));
   try {
     return await work();
   } finally {
     place.replaceChildren();
     for (const control of controls) control.disabled = false;
-    if (document.activeElement === document.body) focused.focus();
+    if (document.activeElement === document.body) focused.focus({ preventScroll: true });
   }
 }
 

@@ -4,6 +4,7 @@ import { LoginNeeded, NoAnswer, errorOf } from "./errors.js";
 
 const OVERVIEW_MS = 10_000;
 const CALL_MS = 30_000; // the first call loads the JSON API, which takes long on a busy server
+const UNREACHABLE_STATUSES = [502, 503, 504];
 
 let token = "";
 let user = null; // null: not known yet; "": the cluster has no access control
@@ -18,16 +19,26 @@ async function ask(path, body, timeoutMs, used = token) {
   const tokenBefore = token;
   const response = await fetch(path, request).catch(silence);
   if (response.ok) return response;
-  let message = (await response.text().catch(silence)).trim() || `The server answered with status ${response.status}.`;
+  const error = await errorIn(response);
+  if (error instanceof LoginNeeded && token !== tokenBefore) return ask(path, body, timeoutMs); // logged in meanwhile
+  throw error;
+}
+
+async function errorIn(response) {
+  const { status, headers } = response;
+  let message = (await response.text().catch(silence)).trim();
+  // Only a proxy answers with a web page, or with nothing.
+  if (!message || headers.get("Content-Type")?.startsWith("text/html")) {
+    if (UNREACHABLE_STATUSES.includes(status)) return new NoAnswer();
+    return errorOf(`A proxy answered with status ${status}.`, status);
+  }
   try {
     const answer = JSON.parse(message);
     message = answer.message ?? answer.error?.message ?? answer.error ?? message;
   } catch {
     // It is plain text.
   }
-  const error = errorOf(message, response.status);
-  if (error instanceof LoginNeeded && token !== tokenBefore) return ask(path, body, timeoutMs); // logged in meanwhile
-  throw error;
+  return errorOf(message, status);
 }
 
 async function send(path, request, timeoutMs, used = token) {
