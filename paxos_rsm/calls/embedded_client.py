@@ -1,4 +1,4 @@
-"""Commands and queries of the program that runs the server: ``Server.submit`` and ``Server.query``."""
+"""Calls of the program that runs the server: ``Server.submit``, ``query`` and ``object``."""
 
 import asyncio
 from collections import OrderedDict
@@ -6,9 +6,8 @@ from collections.abc import Callable
 from itertools import islice
 
 from paxos_rsm.calls.callers.identity import SERVER
-from paxos_rsm.calls.embedded import TIMEOUT_S, EmbeddedQuery
 from paxos_rsm.calls.methods import status_of_error
-from paxos_rsm.calls.reads.queries import Queries
+from paxos_rsm.calls.reads.queries import PendingQuery, Queries
 from paxos_rsm.calls.sessions.own_sessions import (
     COMMAND_OVERHEAD_BYTES,
     FRAME_HEAD_BYTES,
@@ -31,6 +30,8 @@ from paxos_rsm.net.paused import NOT_EXECUTED_YET, PAUSED, CommandDeferred
 from paxos_rsm.slot_log.codec.frames import CALLER_BYTES_MAX
 from paxos_rsm.util.arguments import checked_bytes, checked_flag, checked_timeout, checked_wait_ms
 
+TIMEOUT_S = 5.0
+"""Default seconds to wait for a result."""
 IN_FLIGHT_MAX = 4096
 """Maximum number of commands that are sent and not answered. Further ones wait."""
 FRAMING_BYTES = FRAME_HEAD_BYTES + CALLER_BYTES_MAX + COMMAND_OVERHEAD_BYTES
@@ -40,8 +41,31 @@ STEP_S = 0.05
 STOPPED = "not executed: this server is stopping or has stopped; use another one"
 
 
-class _RetriedQuery(EmbeddedQuery):
-    """A query that outlasts elections and snapshots, and fails with the error that a network client would get."""
+class _EmbeddedQuery(PendingQuery):
+    """A query that outlasts elections and snapshots.
+
+    The future ``answer`` gets its result, or the error that a network client would get.
+    """
+
+    def __init__(self, queries: Queries, request: bytes, serializable: bool, wait_s: float) -> None:
+        super().__init__(queries, request, serializable, wait_s)
+        self.answer: asyncio.Future[bytes] = queries.loop.create_future()
+
+    def _due(self) -> None:
+        """Executes the query, and delivers the answer unless the query has to be repeated."""
+        queries, request = self._queries, self._request
+        try:
+            result = queries.execute(queries.replica.state.query, request, None)
+            has_old_time = queries.waiting.time.was_old()
+        except Exception as error:
+            # A query that may wait does so while a snapshot replaces the state.
+            if not (isinstance(error, Unavailable) and self._postpone(request, is_empty=True)):
+                self._fail(error)
+            return
+        if self.answer.done():
+            return
+        if not self._postpone(request, is_empty=not result, has_old_time=has_old_time):
+            self.answer.set_result(result)
 
     def _fail(self, error: Exception) -> None:
         may_pass = isinstance(
@@ -144,7 +168,7 @@ class EmbeddedClient:
         self, request: bytes, serializable: bool, wait_s: float, timeout_s: float | None
     ) -> bytes:
         wait_s = checked_wait_ms(wait_s) / 1000
-        query = _RetriedQuery(self._queries, request, checked_flag("serializable", serializable), wait_s)
+        query = _EmbeddedQuery(self._queries, request, checked_flag("serializable", serializable), wait_s)
         self._query_deadlines[query.answer] = self._begin_call(request, timeout_s) + wait_s
         came_at, counts = self._loop.time(), self._queries.counts
         self._loop.call_soon(query.begin)  # never at once, or a program that polls would starve its server

@@ -205,12 +205,6 @@ class OwnSessions:
                 calls.append(call)
         return calls
 
-    def waiters(self) -> list[Any]:
-        """Returns the waiters that still need the result of a command."""
-        sent = [session.waiting.values() for session in self._sessions]
-        waiters = chain((waiter for _, waiter, _ in self._waiting), *sent)
-        return [waiter for waiter in waiters if not waiter.done()]
-
     def answered(self, count: int) -> None:
         self.in_flight -= count
         if self._closed and not self.in_flight:

@@ -66,9 +66,8 @@ class _FrontMethod:
     """Forwards the calls of one method. It has a handler for each kind of grpcio server and each kind of method."""
 
     def __init__(self, service: Any, method: UserMethod, client: Any, caller: CallerFunction | None) -> None:
-        from paxos_rsm.calls.embedded import (
-            TIMEOUT_S,
-        )  # loads the replica, which a ServiceChannel does not need
+        # Loads the replica, which a ServiceChannel does not need.
+        from paxos_rsm.calls.embedded_client import TIMEOUT_S
 
         self._method = method
         self._client = client

@@ -4,8 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from paxos_rsm.calls.deadlines import Deadlines
-from paxos_rsm.calls.embedded import TIMEOUT_S
-from paxos_rsm.calls.embedded_client import EmbeddedClient
+from paxos_rsm.calls.embedded_client import TIMEOUT_S, EmbeddedClient
 from paxos_rsm.calls.reads.queries import Queries
 from paxos_rsm.net.builtin.server_call import ServerCall
 from paxos_rsm.services.machine.service_machine import ServiceMachine

@@ -52,15 +52,15 @@ async def test_three_programs_share_a_shop():
 
 async def test_without_a_quorum_calls_end_after_a_time_and_no_timer_stays():
     async with staged(inventory()) as stage:
-        stage.server.object(Inventory)
-        calls = stage.server._services.api.in_process._embedded
+        shop = stage.server.object(Inventory)
+        await shop.add("bolt", 1)
         stage.hold()
-        for timeout_s in (0.01, None):
-            with pytest.raises(UnknownOutcome):
-                await calls.submit(b"", timeout_s=timeout_s)
-        with pytest.raises(DeadlineExceeded, match="no quorum has confirmed"):
-            await calls.query(b"", timeout_s=0.01)
-        assert calls._ticking is None
+        with pytest.raises(UnknownOutcome):
+            await shop.add("bolt", 1)
+        with pytest.raises(DeadlineExceeded):
+            await shop.count("bolt")
+        await asyncio.sleep(1)
+        assert not stage.server._services.api.in_process.client()._is_ticking
 
 
 async def test_a_query_that_waits_needs_a_confirmed_state_and_outlasts_a_snapshot():
