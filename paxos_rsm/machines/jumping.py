@@ -1,4 +1,4 @@
-"""The interface of a machine whose numbers jump after a restore or a rescue (``kv/gaps.py``)."""
+"""The interface of a machine whose numbers jump after a restore or a rescue (``store/machine/gaps.py``)."""
 
 from abc import abstractmethod
 

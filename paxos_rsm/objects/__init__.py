@@ -14,8 +14,8 @@
     await counter.call(Counter.add, 5)
 
 Read ``replicated`` first: it has the public names. ``methods`` and ``definition`` read a class, and ``remote`` calls an
-object. ``codec`` encodes values, ``state`` stores the attributes, and ``machine`` runs a class on a server. ``replay``
-reads the logs and snapshots of earlier releases.
+object. ``codec`` encodes values, ``state`` stores the attributes, and ``machine`` runs a class on a server. ``hosting``
+connects that to the replica. ``machine/replay`` and ``old_encoding`` read the logs and snapshots of earlier releases.
 
 These terms are used throughout the package:
 

@@ -6,7 +6,8 @@ import pytest
 
 from paxos_rsm.testing.checks.workload import KvWorkload
 from paxos_rsm.testing.engine.failure import Broken
-from paxos_rsm.testing.protocol_sim.member_run import MemberRun, pin, read_pin
+from paxos_rsm.testing.protocol_sim.member_run import MemberRun, pin
+from tests.support.pins import read_pin
 
 PINNED = Path(__file__).parent / "pinned"
 

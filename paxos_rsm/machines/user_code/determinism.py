@@ -42,7 +42,7 @@ CAPTURED = (
     "draws random values through a function that it stored before the service was created, as in a default. Call "
     "the function by its name instead, as in `lambda: random.random()`"
 )
-WAIT = "waits, which blocks its member. Let a query wait with context.retry_on_change(), or use on_deadline"
+WAIT = "waits, which blocks its member. Let a query wait with context.retry_on_change(), or use @scheduled"
 RANDOM = "draws random values. In a raw state machine, derive them from `at`"
 THREAD = "starts a thread or a task, which runs outside the log. Schedule timed work, and do the rest at once"
 NETWORK = (

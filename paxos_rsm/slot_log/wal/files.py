@@ -1,4 +1,4 @@
-"""The interface between storage and file system, and its real implementation. memory.py has a simulated one.
+"""The interface between storage and file system, and its real implementation. ``testing/engine/`` simulates it.
 
 Failures raise OSError, which callers convert with :func:`storage_error`. The interface guarantees what POSIX
 guarantees:

@@ -2,9 +2,9 @@
 
 The format is MAGIC, HEADER, MORE (not in version 2), RULES (in version 6), the alarms (from version 5 on), the access
 control (in version 4, and later after HAS_ACCESS), a LEASE for each lease, the records at the latest compaction in key
-order, END, and those of the log after it, END. The whole is sealed (see ``slices.py``). Version 4 is only written if
-there is access control, version 5 if people have set alarms, and version 6 if the log has set rules, so that older
-servers can read the others. MUST_JUMP precedes the MAGIC of a store that has yet to jump (``gaps.py``).
+order, END, and those of the log after it, END. The whole is sealed (``machines/slices.py``). Version 4 is only written
+if there is access control, version 5 if people have set alarms, and version 6 if the log has set rules. MUST_JUMP
+precedes the MAGIC of a store that has yet to jump (``gaps.py``).
 """
 
 from collections.abc import Collection, Iterable, Iterator

@@ -179,19 +179,6 @@ class MemoryFiles:
             self._make_durable(_surviving_changes(self._changes[directory], rng, _draw_mode(rng, mode)))
         self._restart()
 
-    def crash_keeping(self, path: str, keep: Callable[[int], bool] | int) -> None:
-        """Simulates a power failure that loses all unsynced data, except for a part of that of one file.
-
-        ``keep`` is the number of its first unsynced bytes that survive, or selects the surviving sectors by number.
-        """
-        chosen = self._file(path)
-        kept = _prefix(chosen.unsynced, keep) if isinstance(keep, int) else _sectors(chosen.unsynced, keep)
-        chosen.lose_power(kept, keeps_size=True)
-        for inode in self._names.values():
-            if inode is not chosen:
-                inode.lose_power((), keeps_size=False)
-        self._restart()
-
     def flip(self, path: str, bit: int) -> None:
         """Flips one bit of a file, on the disk and in the page cache. Bit 0 is the lowest of byte 0."""
         inode = self._file(path)
@@ -232,9 +219,6 @@ class MemoryFiles:
         """Returns the files below a directory, in order."""
         files = (path for path, inode in self._names.items() if not inode.is_directory)
         return sorted(path for path in files if path.startswith(f"{directory}/"))
-
-    def unsynced_bytes(self, path: str) -> int:
-        return sum(len(data) for _, data in self._file(path).unsynced)
 
     def clone(self) -> "MemoryFiles":
         """Copies disk and page cache, without handles, locks and planned failures."""

@@ -85,8 +85,3 @@ def pin(directory: Path, run: MemberRun, failure: SimFailure) -> Path:
     content |= {"version": __version__, "failed_with": str(failure)}
     path.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
     return path
-
-
-def read_pin(path: Path) -> MemberRun:
-    content = json.loads(path.read_text(encoding="utf-8"))
-    return MemberRun(content["seed"], content["events"], content["changes"])

@@ -9,7 +9,7 @@ A slow or full log must not make a session look silent:
 - Time only counts once the frames that reached the leader in that time are applied (:class:`Backlog`).
 - A frame that the leader drops, because its queue is full, also shows that its session is alive.
 - A session that is attached to the leader is alive, wherever its frames wait.
-- A session whose frames wait in the gate is alive (``gate.py``).
+- A session whose frames wait in the gate is alive (``objects/hosting/gate.py``).
 """
 
 from collections.abc import Container, Iterable

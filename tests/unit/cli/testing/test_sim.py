@@ -10,8 +10,9 @@ from paxos_rsm.cli.testing import sim as sim_module
 from paxos_rsm.testing.checks.workload import KvWorkload
 from paxos_rsm.testing.engine.campaign import Campaign
 from paxos_rsm.testing.engine.failure import Broken, SimFailure
-from paxos_rsm.testing.protocol_sim.member_run import MemberRun, read_pin
+from paxos_rsm.testing.protocol_sim.member_run import MemberRun
 from paxos_rsm.testing.protocol_sim.simulation import run_seed
+from tests.support.pins import read_pin
 from tests.unit.cli.helpers import check_refused, run, shown
 
 

@@ -15,6 +15,7 @@ from paxos_rsm.slot_log.datadir.snapshot_files import SnapshotStore, snapshot_sl
 from paxos_rsm.slot_log.wal.files import RealFiles
 from paxos_rsm.testing.engine.memory import CrashMode, MemoryFiles
 from tests.support.forms import short_or_long
+from tests.support.unsynced import unsynced_bytes
 from tests.unit.slot_log.datadir.helpers import snapshot_bytes, snapshot_meta, state, take
 
 DIRECTORY = "/snapshots"
@@ -124,7 +125,7 @@ def test_a_long_snapshot_is_synced_as_it_grows(monkeypatch):
     writer = opened(files).begin(snapshot_meta(10))
     for _ in range(100):
         writer.write(bytes(1_000))
-        assert sum(map(files.unsynced_bytes, files.paths(DIRECTORY))) < 11_500
+        assert sum(unsynced_bytes(files, path) for path in files.paths(DIRECTORY)) < 11_500
     assert files.counts["fdatasync"] >= 9
     writer.finish()
 

@@ -7,6 +7,7 @@ import pytest
 
 from paxos_rsm.errors import LogIOError
 from paxos_rsm.testing.engine.memory import MemoryFiles, PowerLost
+from tests.support.unsynced import crash_keeping
 from tests.unit.slot_log.datadir.helpers import PATH, accepted, opened
 
 
@@ -21,14 +22,14 @@ def test_a_second_torn_write_after_a_start_whose_sync_has_failed():
     log.append([accepted(1, body(2000))])
     log.sync()
     log.append([accepted(2, body(2000))])
-    files.crash_keeping(last_segment(files), 1500)
+    crash_keeping(files, last_segment(files), 1500)
     files.fail("fdatasync", 1, errno.EIO)
     with pytest.raises(LogIOError):
         opened(files)
 
     files.kill()
     opened(files).log.append([accepted(2, body(2000), round_=2)])
-    files.crash_keeping(last_segment(files), 45)
+    crash_keeping(files, last_segment(files), 45)
     assert list(opened(files, repair=True).recovered.slots) == [1]
 
 
@@ -53,7 +54,7 @@ def lose_power(files, random):
     if random.random() < 0.3 or not any(path.endswith(".log") for path in files.paths(PATH)):
         files.crash(random)
     else:
-        files.crash_keeping(last_segment(files), random.randrange(random.choice((64, 600, 3000))))
+        crash_keeping(files, last_segment(files), random.randrange(random.choice((64, 600, 3000))))
 
 
 @pytest.mark.slow

@@ -27,6 +27,7 @@ from paxos_rsm.slot_log.wal.log_records import RecordFormat, Row
 from paxos_rsm.slot_log.wal.recovery import read_log
 from paxos_rsm.testing.engine.memory import CrashMode
 from tests.support.forms import short_or_long
+from tests.support.unsynced import crash_keeping, unsynced_bytes
 from tests.unit.slot_log.datadir.helpers import (
     FIRST,
     LOG,
@@ -73,7 +74,7 @@ def test_a_crash_at_every_byte_of_the_last_group(lead):
     start = log.bytes_on_disk
     log.append(GROUP)
     group_bytes = log.bytes_on_disk - start
-    assert files.unsynced_bytes(FIRST) >= group_bytes
+    assert unsynced_bytes(files, FIRST) >= group_bytes
 
     expected, left = replayed(synced), list(GROUP)
     for cut in [
@@ -81,7 +82,7 @@ def test_a_crash_at_every_byte_of_the_last_group(lead):
         group_bytes,
     ]:  # all bytes in the long form
         image = files.clone()
-        image.crash_keeping(FIRST, cut)
+        crash_keeping(image, FIRST, cut)
         recovered = recovered_from(image)
         if recovered != expected:
             expected.apply(left.pop(0))
@@ -97,7 +98,7 @@ def test_the_log_goes_on_after_a_tear():
     log.append(GROUP)
     for cut in range(0, log.bytes_on_disk - start, 97):
         image = files.clone()
-        image.crash_keeping(FIRST, cut)
+        crash_keeping(image, FIRST, cut)
         log, recovered = open_log(image)
         image.crash(Random(1), CrashMode.DROP)
         log, again = open_log(image)
@@ -114,7 +115,7 @@ def test_valid_records_after_a_torn_one_are_dropped_with_it():
     log.append([accepted(1)])
     log.sync()
     log.append([accepted(2, Random(1).randbytes(2000)), accepted(3), accepted(4)])
-    files.crash_keeping(FIRST, lambda sector: sector != RECORDS_START // SECTOR_BYTES + 2)
+    crash_keeping(files, FIRST, lambda sector: sector != RECORDS_START // SECTOR_BYTES + 2)
     log, recovered = open_log(files, repair=True)
     assert recovered == replayed([accepted(1)]), "a torn record is not taken for a damaged one"
 
@@ -248,7 +249,7 @@ def test_a_value_that_looks_like_a_record_is_a_value(knows_the_salt):
     RecordFormat(header.salt if knows_the_salt else 0).encode(parts, Row(4, 1, 0, 0, b""), 100, 99, 0)
     forged = b"".join(b"." * 7 + b"".join(parts) for _ in range(8))
     log.append([accepted(1, b"." * 600 + forged)])
-    files.crash_keeping(FIRST, lambda sector: sector != RECORDS_START // SECTOR_BYTES)
+    crash_keeping(files, FIRST, lambda sector: sector != RECORDS_START // SECTOR_BYTES)
     if knows_the_salt:
         with pytest.raises(LogDamaged, match=r"record 100 .* says that it was synced"):
             open_log(files)

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from paxos_rsm.testing.engine.memory import CrashMode, MemoryFiles
+from tests.support.unsynced import crash_keeping, unsynced_bytes
 
 SIZE = 4096
 OLD, NEW = b"o" * SIZE, b"n" * SIZE
@@ -36,11 +37,11 @@ def after_crashes(mode, seeds=200):
 def test_unsynced_bytes_are_readable_but_only_synced_bytes_survive_every_crash():
     files, file = half_written()
     assert files.read("/a") == NEW
-    assert files.unsynced_bytes("/a") == SIZE
+    assert unsynced_bytes(files, "/a") == SIZE
     assert after_crashes(CrashMode.DROP) == {OLD}
     assert after_crashes(CrashMode.KEEP) == {NEW}
     file.fdatasync()
-    assert files.unsynced_bytes("/a") == 0
+    assert unsynced_bytes(files, "/a") == 0
     for mode in CrashMode:
         copy = files.clone()
         copy.crash(Random(1), mode)
@@ -76,11 +77,11 @@ def test_mixed_mode_has_many_outcomes_and_is_repeatable():
 def test_crash_keeping_keeps_a_chosen_prefix_or_chosen_sectors():
     for keep in (0, 1, 700, SIZE):
         files, _ = half_written()
-        files.crash_keeping("/a", keep)
+        crash_keeping(files, "/a", keep)
         assert files.read("/a") == NEW[:keep] + OLD[keep:]
     files, file = half_written()
     file.pwrite(b"x" * 600, 1000)
-    files.crash_keeping("/a", lambda sector: sector in (0, 2))
+    crash_keeping(files, "/a", lambda sector: sector in (0, 2))
     assert files.read("/a") == NEW[:512] + OLD[512:1024] + b"x" * 512 + OLD[1536:]
 
 
@@ -137,7 +138,7 @@ def test_a_kill_invalidates_handles_and_locks_but_keeps_unsynced_data():
         with pytest.raises(OSError, match="Bad file descriptor"):
             act()
     assert files.read("/a") == NEW, "the page cache outlives the process"
-    assert files.unsynced_bytes("/a") == SIZE
+    assert unsynced_bytes(files, "/a") == SIZE
     second = files.lock("/LOCK", b"2")
     lock.close()  # of the killed process
     with pytest.raises(BlockingIOError):

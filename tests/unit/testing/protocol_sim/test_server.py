@@ -8,6 +8,7 @@ from paxos_rsm.errors import LogIOError
 from paxos_rsm.testing.engine import disk
 from paxos_rsm.testing.engine.disk import DATA_DIRECTORY
 from paxos_rsm.testing.engine.memory import CrashMode, PowerLost
+from tests.support.unsynced import unsynced_bytes
 from tests.unit.testing.protocol_sim.helpers import (
     answered,
     broken,
@@ -39,7 +40,7 @@ class TestLossOfPower:
         simulation = busy(sync_units=2000)
         for number in (1, 2, 3, 1, 2, 3):
             server = simulation.servers[number]
-            until(simulation, lambda s=server: s.files.unsynced_bytes(newest_segment(s)) > 0)
+            until(simulation, lambda s=server: unsynced_bytes(s.files, newest_segment(s)) > 0)
             server.crash()
             assert not server.up
             server.boot()
@@ -54,7 +55,7 @@ class TestLossOfPower:
     def test_a_kill_leaves_the_page_cache(self):
         simulation = busy(sync_units=2000)
         server = the_leader(simulation)
-        until(simulation, lambda: server.files.unsynced_bytes(newest_segment(server)) > 0)
+        until(simulation, lambda: unsynced_bytes(server.files, newest_segment(server)) > 0)
         held = server.files.read(newest_segment(server))
         server.kill()
         assert server.files.read(newest_segment(server)) == held
