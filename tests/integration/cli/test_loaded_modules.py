@@ -69,6 +69,7 @@ def test_a_plain_get_imports_only_the_fast_path(server):
             *(
                 "paxos_rsm.cli",
                 "paxos_rsm.cli.quick",
+                "paxos_rsm.net",
                 "paxos_rsm.net.builtin",
                 "paxos_rsm.net.builtin.lone_call",
             ),
@@ -99,3 +100,35 @@ def test_other_commands_load_only_what_they_need(server):
         assert "paxos_rsm.client.transport.session" in loaded
         assert not loaded & unneeded, line
     assert not run(server, "member", "list")[1] & unneeded
+
+
+OPTIONAL = re.compile(r"paxos_rsm\.(objects|recipes|services)\b")
+STORE_PROGRAM = """
+import sys
+from paxos_rsm import Client, Compare, Op
+
+with Client() as kv, kv.lock("lock"), kv.lease(60) as lease, kv.watch("key") as watch:
+    kv.put("key", "1", lease=lease)
+    assert kv.txn([Compare.value("key", "==", "1")], [Op.put("key", "2")]).succeeded
+    assert next(iter(watch))
+    kv.increment("counter")
+print(*sys.modules)
+"""
+
+
+def test_the_store_loads_nothing_of_services_and_objects(tmp_path):
+    python, *arguments = server_command()
+    with LocalCluster(1, command=[python, "-X", "importtime", *arguments]) as cluster:
+        (server,) = cluster
+        cluster.wait_for_leader()
+        program = [sys.executable, "-c", STORE_PROGRAM]
+        of_sdk = subprocess.check_output(program, env=of(cluster), text=True).split()
+        of_commands = set()
+        for line in ("put a b", "get --prefix a", "del a", "lease list", "export", "status"):
+            of_commands |= run(cluster, *line.split())[1]
+        run(cluster, "snapshot", "save", str(tmp_path / "backup.db"))
+        of_server = re.findall(r"^import time:.*\| +(\S+)$", server.log(), re.M)
+    assert "paxos_rsm.store.machine.machine" in of_server
+    for loaded in (of_server, of_sdk, of_commands):
+        assert "paxos_rsm.v1.kv_pb2" in loaded
+        assert not list(filter(OPTIONAL.match, loaded))
