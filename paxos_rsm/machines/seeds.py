@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from paxos_rsm.machines.optional import Timeout
 
 SEED = -(10**18) - 2
-"""The timer of the last two timeouts of a notice, whose armings are the halves of a seed. 0.12.0 ignores them."""
+"""The timer of the last two timeouts of a notice, whose armings are the halves of a seed."""
 SEED_BYTES = 16
 HALF_BYTES = SEED_BYTES // 2
 

@@ -36,7 +36,6 @@ class FetchWindow:
     """The shortest time from a request to its part. None until a part has arrived."""
     parts_min: int = WINDOW_PARTS
     parts_max: int = WINDOW_PARTS_MAX
-    _gain: float = GAIN
     _requested_at: dict[int, int] = field(default_factory=dict)
     """The time of the first request for each missing part, by offset. A part may answer any of the requests for it."""
     _arrivals: deque[_Arrival] = field(default_factory=deque)
@@ -48,7 +47,7 @@ class FetchWindow:
         # The recent maximum, because a short pause between two parts says nothing about the link.
         carried = max((each.carried_parts for each in self._arrivals), default=0)
         # The first and the last of them may be one round trip apart, so a slow link can seem to carry two.
-        wanted = max(carried, int(self._gain * (carried - 1))) + 1
+        wanted = max(carried, GAIN * (carried - 1)) + 1
         return max(self.parts_min, min(wanted, self.parts_max))
 
     def requested(self, offset: int, now: int) -> None:
@@ -68,12 +67,6 @@ class FetchWindow:
             self._arrivals.popleft()
         self._arrivals.append(_Arrival(now, len(self._arrivals) + 1))
 
-    def timed_out(self, *, has_gap: bool) -> None:
-        """Starts again with the smallest window.
-
-        A missing part before received ones shows that the peer's queues have overflowed. Those of earlier releases are
-        short, so the window then grows half as fast, and to half the size that it had.
-        """
-        if has_gap and self.parts > self.parts_min:
-            self.parts_max, self._gain = self.parts // 2, GAIN / 2
+    def timed_out(self) -> None:
+        """Starts again with the smallest window."""
         self._arrivals.clear()

@@ -27,7 +27,7 @@ class _HistoryLimit:
 class _HistoryLimitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HistoryLimit.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     HISTORY_LIMIT_UNSPECIFIED: _HistoryLimit.ValueType  # 0
-    """an earlier release, or another state machine"""
+    """another state machine"""
     HISTORY_LIMIT_NONE: _HistoryLimit.ValueType  # 1
     HISTORY_LIMIT_SETTING: _HistoryLimit.ValueType  # 2
     """the server has --auto-compaction-retention, which may be 0"""
@@ -38,7 +38,7 @@ class HistoryLimit(_HistoryLimit, metaclass=_HistoryLimitEnumTypeWrapper):
     """What limits the history of the key-value store."""
 
 HISTORY_LIMIT_UNSPECIFIED: HistoryLimit.ValueType  # 0
-"""an earlier release, or another state machine"""
+"""another state machine"""
 HISTORY_LIMIT_NONE: HistoryLimit.ValueType  # 1
 HISTORY_LIMIT_SETTING: HistoryLimit.ValueType  # 2
 """the server has --auto-compaction-retention, which may be 0"""
@@ -504,20 +504,20 @@ class StatusResponse(_message.Message):
     """it receives the log, and does not vote"""
     voters: _builtins.int
     """Like `/metrics`, these fields tell any caller how healthy the cluster is, and name no other member.
-    0: the cluster is forming, or the server runs an earlier release
+    0: the cluster is forming
     """
     connected_voters: _builtins.int
     """voters that it has heard within an election timeout, itself included"""
     at_ms: _builtins.int
-    """its clock, in milliseconds since 1970; 0: the server runs an earlier release"""
+    """its clock, in milliseconds since 1970"""
     phase1_quorum: _builtins.int
-    """votes that elect a leader; 0: the cluster is forming, or an earlier release"""
+    """votes that elect a leader; 0: the cluster is forming"""
     phase2_quorum: _builtins.int
     """votes that decide an entry; 0: likewise"""
     machine_class: _builtins.str
-    """package.module:Class of a raw state machine; empty: another kind, or an earlier release"""
+    """package.module:Class of a raw state machine; empty: another kind"""
     code_version: _builtins.int
-    """of a raw state machine; 0: another kind, or an earlier release"""
+    """of a raw state machine; 0: another kind"""
     cluster_version: _builtins.int
     """the code version that is in force"""
     source_hash: _builtins.str
@@ -1043,15 +1043,15 @@ class ServerOverview(_message.Message):
     repair_error: _builtins.str
     """why it cannot write lost files anew, so that it neither votes nor leads; empty: it can"""
     election_timeout_ms: _builtins.int
-    """in effect now, for its farthest peer; 0: an earlier release"""
+    """in effect now, for its farthest peer"""
     request_timeout_ms: _builtins.int
-    """its setting; 0: an earlier release"""
+    """its setting"""
     read_lease_ms: _builtins.int
-    """its setting; 0: no leases, or an earlier release"""
+    """its setting; 0: no leases"""
     memory_limit_bytes: _builtins.int
-    """of its cgroup or machine; 0: an earlier release"""
+    """of its cgroup or machine"""
     quota_backend_bytes: _builtins.int
-    """its setting; -1: no limit; 0: not set, or an earlier release"""
+    """its setting; -1: no limit; 0: not set"""
     objects_bytes: _builtins.int
     """estimated memory of one copy of the replicated objects"""
     timer_failures: _builtins.int

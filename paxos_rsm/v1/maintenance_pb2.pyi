@@ -360,11 +360,11 @@ class SnapshotRequest(_message.Message):
     SLOT_FIELD_NUMBER: _builtins.int
     is_not_counted: _builtins.bool
     """Not in etcd. The download does not count as a backup, because the client calls Admin.ReportBackup once it has kept
-    the file. Releases up to 0.11.0 ignore this field.
+    the file.
     """
     slot: _builtins.int
     """Not in etcd. Asks for the state after this slot, and 0 for the present one. The call fails with OUT_OF_RANGE if the
-    server has passed the slot, or does not reach it within 2 s. The store and releases up to 0.11.0 ignore this field.
+    server has passed the slot, or does not reach it within 2 s. The store ignores this field.
     """
     def __init__(
         self,

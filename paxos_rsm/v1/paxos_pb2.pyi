@@ -1388,13 +1388,13 @@ class Hello(_message.Message):
     durable_record: _builtins.int
     """number of the last durable record of its log"""
     machine_kind: _builtins.str
-    """"store", "object", "raw" or "service"; empty: an earlier release"""
+    """"store", "object", "raw" or "service" """
     machine_version_min: _builtins.int
     """the lowest version of a raw state machine that may run its log; 0: any"""
     oldest_compatible_version: _builtins.int
     """of its service; 0: another state machine, or a release without pauses"""
     program: _builtins.bytes
-    """of its raw state machine or service (machines/user_code/programs); empty: 0.12.0"""
+    """of its raw state machine or service (machines/user_code/programs)"""
     program_is_inherited: _builtins.bool
     """its directory has had that program since release 0.12.0 ran there"""
     @_builtins.property
@@ -1540,7 +1540,7 @@ class Refusal(_message.Message):
     fatal: _builtins.bool
     """the refused server should stop"""
     forked_from: _builtins.int
-    """with REASON_FORKED: the incarnation that refuses; 0 from earlier releases"""
+    """with REASON_FORKED: the incarnation that refuses"""
     def __init__(
         self,
         *,

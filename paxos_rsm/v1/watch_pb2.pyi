@@ -84,7 +84,7 @@ class WatchRequest(_message.Message):
     def progress_request(self) -> Global___WatchProgressRequest: ...
     @_builtins.property
     def defer_request(self) -> Global___WatchDeferRequest:
-        """ours; earlier releases ignore it"""
+        """ours"""
 
     def __init__(
         self,

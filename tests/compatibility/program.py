@@ -1,24 +1,19 @@
-"""Uses the APIs that 0.12.0 added, as documented. Later releases must run this program unchanged."""
+"""Uses the APIs that 0.13.0 added, as documented. Later releases must run this program unchanged."""
 
 import asyncio
-import json
 import subprocess
 import sysconfig
 import tempfile
 import threading
-from dataclasses import dataclass
-from decimal import Decimal
-from functools import cached_property
+from datetime import UTC, datetime
 from importlib import import_module
 from pathlib import Path
 
 import grpc
 import pytest
 
-from paxos_rsm import Server, ServerConfig
-from paxos_rsm.config import Tuning
-from paxos_rsm.errors import MachineFailed
-from paxos_rsm.grpcio import CallContext, FailoverChannel, ServiceMachine, no_side_effects, not_replicated
+from paxos_rsm import AsyncClient, InvalidArgument, Op, Server, ServerConfig
+from paxos_rsm.grpcio import ServiceMachine, TaskCall, no_side_effects, scheduled, task
 from paxos_rsm.testing import PortHolder, ServiceTester
 from tests.support.protos import compiled
 
@@ -27,177 +22,109 @@ syntax = "proto3";
 package baking;
 service Bakery {
   rpc Order(Loaf) returns (Loaf);
+  rpc Spoil(Loaf) returns (Loaf);
   rpc Find(Loaf) returns (Loaf);
-  rpc Greet(Loaf) returns (Loaf);
-  rpc Refuse(Loaf) returns (Loaf);
 }
 message Loaf { string name = 1; int32 count = 2; }
 """
 DIRECT = [("grpc.enable_http_proxy", 0)]
 TIMEOUT_S = 60
 COMMAND = Path(sysconfig.get_path("scripts"), "paxos-rsm")
-STATE = {
-    "shelf": {
-        "rye": {"$": "Bread", "price": {"$": "Decimal", "value": "2.50"}, "ordered": 3},
-        "cake": {"$": "Cake", "price": {"$": "Decimal", "value": "9"}, "ordered": 1},
-    }
-}
 
 stubs = compiled("baking", PROTO)
 Loaf = import_module("baking_pb2").Loaf
-greeting_ended = threading.Event()
-
-
-@dataclass
-class Bread:
-    price: Decimal = Decimal("2.50")
-    ordered: int = 0
-
-
-@dataclass
-class Cake(Bread):
-    price: Decimal = Decimal(9)
+attempts: list[TaskCall] = []
+delivered = threading.Event()
 
 
 class Bakery(ServiceMachine, stubs.BakeryServicer):
-    state_classes = (Cake,)
-    unsaved_attributes = ("sign",)
-
-    shelf: dict[str, Bread] = {}  # noqa: RUF012
-
-    def __init__(self):
-        self.sign = "open"
-
-    @cached_property
-    def kinds(self):
-        return {"cake": Cake}
+    shelf: dict[str, int] = {}  # noqa: RUF012
+    ordered_at: datetime | None = None
+    nights: int = 0
 
     def Order(self, request, context):
-        bread = self.shelf.setdefault(request.name, self.kinds.get(request.name, Bread)())
-        bread.ordered += request.count
-        return Loaf(name=request.name, count=bread.ordered)
+        self.ordered_at = datetime.now(UTC)
+        self.bake.schedule(request.name, request.count, after=1)
+        return request
+
+    def Spoil(self, request, context):
+        self.shelf.clear()
+        raise ValueError("the flour is damp")
 
     @no_side_effects
     def Find(self, request, context):
-        return Loaf(name=self.sign, count=self.shelf[request.name].ordered)
+        return Loaf(name=request.name, count=self.shelf.get(request.name, 0))
 
-    @not_replicated
-    def Greet(self, request, context: CallContext):
-        assert context.add_callback(greeting_ended.set)
-        assert (context.code(), context.details(), context.trailing_metadata()) == (None, None, None)
-        context.set_compression(grpc.Compression.Gzip)
-        context.disable_next_message_compression()
-        context.send_initial_metadata([("door", "open")])
-        context.set_trailing_metadata([("door", "closed")])
-        return Loaf(name=context.peer(), count=self.cluster_version)
+    @scheduled
+    def bake(self, name: str, count: int) -> None:
+        self.shelf[name] = self.shelf.get(name, 0) + count
+        self.deliver.schedule(name)
 
-    @not_replicated
-    def Refuse(self, request, context):
-        context.cancel()
-        return Loaf()
+    @scheduled(every="0 3 * * *", tz="Europe/Berlin")
+    def clean(self) -> None:
+        self.nights += 1
 
-
-def rename_shelf(state):
-    state["counter"] = state.pop("shelf")
-    return state
+    @task(timeout=30, backoff=[0.1, 1], concurrency=2)
+    def deliver(self, call: TaskCall, name: str) -> None:
+        attempts.append(call)
+        if call.attempt == 1:
+            raise ConnectionError("the van is away")
+        delivered.set()
 
 
-def bakery_of_version_2(migration):
-    class Bakery(ServiceMachine, stubs.BakeryServicer):
-        code_version = oldest_compatible_version = 2
-        migrations = {2: migration}  # noqa: RUF012
-        state_classes = (Cake,)
-
-        counter: dict[str, Bread] = {}  # noqa: RUF012
-        customers: int = 0
-
-        @no_side_effects
-        def Find(self, request, context):
-            return Loaf(count=self.counter[request.name].ordered)
-
-    return Bakery
-
-
-def order(channel) -> None:
-    bakery = stubs.BakeryStub(channel)
-    assert bakery.Order(Loaf(name="rye", count=3), timeout=TIMEOUT_S).count == 3
-    assert bakery.Order(Loaf(name="cake", count=1), timeout=TIMEOUT_S).count == 1
-    assert bakery.Find(Loaf(name="rye"), timeout=TIMEOUT_S) == Loaf(name="open", count=3)
-
-
-def assert_migrated(tester: ServiceTester) -> None:
-    tester.upgrade()
-    assert tester.machine.cluster_version == 2
-    assert tester.machine.counter == {"rye": Bread(ordered=3), "cake": Cake(ordered=1)}
-    assert tester.machine.customers == 0
+def check_baked(bakery) -> None:
+    """The order has been baked and delivered, and a command that raises changes nothing."""
+    first, last = attempts[0], attempts[-1]
+    assert (first.attempt, first.id) == (1, last.id)
+    assert "van" in str(attempts[1].error)
+    with pytest.raises((grpc.RpcError, ValueError)):
+        bakery.Spoil(Loaf(), timeout=TIMEOUT_S)
+    assert bakery.Find(Loaf(name="rye"), timeout=TIMEOUT_S).count == 3
 
 
 def use_tester() -> None:
-    tester = ServiceTester(Bakery)
-    order(tester.channel())
-    dump = tester.machine.dump()
-    assert json.loads(dump)["state"] == STATE
-    assert ServiceTester(Bakery, dump=dump).machine.shelf == tester.machine.shelf
-    assert not ServiceTester(Bakery).machine.shelf
-    assert_migrated(ServiceTester(bakery_of_version_2(rename_shelf), dump=dump, dump_version=1))
-    with pytest.raises(MachineFailed, match="shelf"):
-        ServiceTester(bakery_of_version_2(lambda state: state), dump=dump, dump_version=1)
-    with pytest.raises(AttributeError, match="shlef"):
-        tester.machine.shlef = {}
+    tester = ServiceTester(Bakery, time_ms=1_800_000_000_000)
+    bakery = stubs.BakeryStub(tester.channel())
+    bakery.Order(Loaf(name="rye", count=3))
+    assert int(tester.machine.ordered_at.timestamp()) == 1_800_000_000
+    assert not tester.machine.shelf
+    tester.advance(24 * 3600)
+    assert tester.machine.nights == 1
+    check_baked(bakery)
 
 
-class Recorder(grpc.UnaryUnaryClientInterceptor):
-    def __init__(self):
-        self.methods = []
-
-    def intercept_unary_unary(self, continuation, details, request):
-        self.methods.append(details.method)
-        return continuation(details, request)
-
-
-def use_service(port: int, closed_port: int) -> None:
-    with (
-        grpc.insecure_channel(f"127.0.0.1:{closed_port}", DIRECT) as down,
-        grpc.insecure_channel(f"127.0.0.1:{port}", DIRECT) as up,
-    ):
-        failover, recorder = FailoverChannel([down, up]), Recorder()
-        order(grpc.intercept_channel(failover, recorder))
-        assert recorder.methods == ["/baking.Bakery/Order", "/baking.Bakery/Order", "/baking.Bakery/Find"]
-
-        greeting, call = stubs.BakeryStub(failover).Greet.with_call(Loaf(), timeout=TIMEOUT_S)
-        assert (greeting.name.rpartition(":")[0], greeting.count) == ("ipv4:127.0.0.1", 1)
-        assert dict(call.initial_metadata())["door"] == "open"
-        assert dict(call.trailing_metadata())["door"] == "closed"
-        assert greeting_ended.wait(TIMEOUT_S)
-
-        with pytest.raises(grpc.RpcError) as refused:
-            stubs.BakeryStub(up).Refuse(Loaf(), timeout=TIMEOUT_S)
-    assert refused.value.code() == grpc.StatusCode.CANCELLED
+def use_service(port: int) -> None:
+    attempts.clear()
+    delivered.clear()
+    with grpc.insecure_channel(f"127.0.0.1:{port}", DIRECT) as channel:
+        bakery = stubs.BakeryStub(channel)
+        bakery.Order(Loaf(name="rye", count=3), timeout=TIMEOUT_S)
+        assert delivered.wait(TIMEOUT_S)
+        check_baked(bakery)
 
 
-def use_commands(port: int, backup: Path) -> None:
-    def printed(*arguments: str) -> bytes:
-        command = COMMAND, "--endpoints", f"127.0.0.1:{port}", *arguments
-        return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
-
-    assert json.loads(printed("state"))["state"] == STATE
-    printed("snapshot", "save", str(backup))
-    assert printed("state", str(backup)) == printed("state")
-    printed("state", "--diff", str(backup), str(backup))
-    assert_migrated(ServiceTester(bakery_of_version_2(rename_shelf), backup=backup))
+async def use_store(endpoints: list[str]) -> None:
+    async with AsyncClient(endpoints, timeout_s=TIMEOUT_S) as kv:
+        for name in "abc":
+            await kv.put(f"bakery/{name}", name)
+        with pytest.raises((InvalidArgument, TypeError)):
+            await kv.delete("bakery/a", "bakery/c")
+        await kv.txn([], [Op.delete("bakery/a", end="bakery/b")])
+        command = COMMAND, "--endpoints", ",".join(endpoints), "del", "bakery/b", "--prev-kv"
+        assert b"bakery/b" in await asyncio.to_thread(subprocess.check_output, command)
+        assert [each.text for each in await kv.range(prefix="bakery/")] == ["c"]
 
 
 async def main(endpoints: list[str]) -> None:
+    await use_store(endpoints)
     use_tester()
     with tempfile.TemporaryDirectory() as folder, PortHolder() as ports:
-        client_port, peer_port, service_port, closed_port = ports.take(4)
+        client_port, peer_port, service_port = ports.take(3)
         config = ServerConfig(
             data_dir=f"{folder}/data",
             listen_client_urls=(f"http://127.0.0.1:{client_port}",),
             listen_peer_urls=(f"http://127.0.0.1:{peer_port}",),
             listen_service_urls=(f"http://127.0.0.1:{service_port}",),
-            tuning=Tuning(pause_timeout_ms=120_000),
         )
         async with Server(config, machine=Bakery()):
-            await asyncio.to_thread(use_service, service_port, closed_port)
-            await asyncio.to_thread(use_commands, client_port, Path(folder, "bakery.db"))
+            await asyncio.to_thread(use_service, service_port)

@@ -111,7 +111,10 @@ class SessionService:
         replica.watch_repair(self._end_streams_if_blocked)
 
     def knows(self, incarnation: int) -> bool:
-        """Whether an incarnation is or was a member of this cluster. Accepts 0, which older clients send."""
+        """Whether an incarnation is or was a member of this cluster.
+
+        Accepts 0. A client has no other value if it opened its session at a server that was still joining.
+        """
         configuration = self.replica.status().configuration
         known = () if configuration is None else (*configuration.everybody, *configuration.removed)
         return not incarnation or incarnation in known

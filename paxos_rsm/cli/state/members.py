@@ -8,7 +8,7 @@ refused while any member reports a slow dump.
 import asyncio
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from paxos_rsm.cli.admin.snapshot import (
@@ -64,13 +64,8 @@ async def fetch_at_one_slot(one: str, other: str, timeout_s: float) -> tuple[Sav
         fetches = [asyncio.create_task(_fetch_at(endpoint, slot, timeout_s)) for endpoint in (one, other)]
         # Both must end, so that the next attempt knows how long a dump has taken.
         await asyncio.gather(*fetches, return_exceptions=True)
-        try:
-            one_state, other_state = (fetch.result() for fetch in fetches)
-        except SlotMissed:
-            continue
-        if one_state.slot != other_state.slot:
-            break  # an earlier release ignores the slot, and each further attempt would block it again
-        return one_state, other_state
+        with suppress(SlotMissed):
+            return fetches[0].result(), fetches[1].result()
     raise SlotMissed
 
 

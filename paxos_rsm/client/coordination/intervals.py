@@ -160,14 +160,12 @@ class Timetable:
 
 
 async def clock_ms(client: RecipeClient, *, median: bool = False) -> int:
-    """Returns the time of one server, or the median of all. Earlier releases report it only in their overview."""
+    """Returns the time of one server, or the median of all."""
     ask, timeout_s = client.core.calls.ask, client.timeout()
     if not median:
         status = await ask(path_of("Admin/Status"), pb.StatusRequest(), pb.StatusResponse, timeout_s)
-        if status.at_ms:
-            return status.at_ms
-    request = pb.OverviewRequest(local=not median)
-    overview = await ask(path_of("Admin/Overview"), request, pb.OverviewResponse, timeout_s)
+        return status.at_ms
+    overview = await ask(path_of("Admin/Overview"), pb.OverviewRequest(), pb.OverviewResponse, timeout_s)
     return statistics.median_low(server.at_ms for server in overview.servers if server.at_ms)
 
 

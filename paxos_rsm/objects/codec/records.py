@@ -56,8 +56,7 @@ UNSET_FIELDS, CLASS_NAME, DERIVES = "", 0, 1
 AT_DEFAULT = 2
 """The key, in an argument, of the list of fields that have their defaults. A receiver may lack only those.
 
-Their values are sent too, because the receiver may have other defaults. Release 0.12.0 ignores this key, and does not
-send it. Its calls cannot be checked.
+Their values are sent too, because the receiver may have other defaults. Calls in old logs lack this key.
 """
 
 

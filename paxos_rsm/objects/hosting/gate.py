@@ -135,22 +135,11 @@ class Gate:
             needs_effect = any(map(self._machine.needs_effect, frame.commands))
             if frame.timeouts:
                 self._admit_timeouts(frame.timeouts)
-            elif (
-                frame.session
-                and (needs_effect or frame.session in self._commands)
-                and not self._is_executed(frame)
-            ):
+            elif frame.session and (needs_effect or frame.session in self._commands):
                 self._defer(frame, needs_effect)
             else:
                 self._passed.append(data)
         return len(frames)
-
-    def _is_executed(self, frame: Frame) -> bool:
-        """Whether the frame has commands and all of them are applied, so that it was resent only for its results.
-
-        The gate must not split such a frame, because servers of release 0.3 wait for the outcome of the whole frame.
-        """
-        return frame.first_seq < frame.first_seq + len(frame.commands) <= self._next_seq(frame.session)
 
     def _admit_timeouts(self, timeouts: Sequence[Timeout]) -> None:
         """Handles a frame of timeouts. Those of objects wait for a round, and those of leases pass through.

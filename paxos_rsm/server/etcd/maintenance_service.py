@@ -286,7 +286,7 @@ class MaintenanceService:
                 await self._back_up(call, request.slot)
         finally:
             self._snapshots -= 1
-        # etcdctl and earlier releases never report that they have kept the file.
+        # etcdctl never reports that it has kept the file.
         if not request.is_not_counted:
             self.count_backup()
 

@@ -47,7 +47,7 @@ RUN_S_MAX = 1.0
 """Maximum seconds of a run."""
 
 WAS_FULL = b""
-"""Ends a query's ``seen`` after a run that was cut short. It equals no hash, so release 0.9.0 ignores it."""
+"""Ends a query's ``seen`` after a run that was cut short. It equals no hash."""
 TUPLE_PREFIX = b"tuple "
 """Precedes the JSON of a cursor that is a tuple. A sort key, for example, could not be compared with a list."""
 

@@ -255,7 +255,7 @@ class Upgrades(LoggedTerms):
     ) -> TermsName | None:
         code, lowest = self.code_of(machine), versions[VERSION]
         if self.terms is None:
-            return first_terms(code, others)
+            return first_terms(code)
         if lowest != code.version:
             return None
         name = next_terms(self.standing, code, others, newest_format=versions[TERMS_FORMAT_2] + 1)

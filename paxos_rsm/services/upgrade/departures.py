@@ -47,12 +47,9 @@ class Departures:
         """Sends or repeats this member's request. It leaves at once if no leader could answer."""
         if self._on_granted is None:
             return
-        me, route = self._node.me, self._node.route
-        readers = [node for node, code in members.codes.items() if code.program]  # release 0.12.0 has none
-        self._peers.send([Envelope(node, Stopping(is_reply=False)) for node in readers if node != me])
-        # A route may still name a leader that has just left. Its successor will answer.
-        has_earlier_leader = route is not None and route.leader in members.codes.keys() - readers
-        if not self._can_decide(members) or not members.old_voters or has_earlier_leader:
+        peers = [node for node in members.codes if node != self._node.me]
+        self._peers.send([Envelope(node, Stopping(is_reply=False)) for node in peers])
+        if not self._can_decide(members) or not members.old_voters:
             self._leave()
 
     def _can_decide(self, members: Members) -> bool:

@@ -94,7 +94,7 @@ class Obstacles:
         members = self._members
         groups: dict[bytes, list[NodeId]] = {}
         for node, code in members.codes.items():
-            if code.program and (node in members.new or code.version > members.terms.version):
+            if node in members.new or code.version > members.terms.version:
                 groups.setdefault(code.program, []).append(node)
         if len(groups) < 2:
             return None

@@ -243,8 +243,7 @@ class ServicePolicy(RawPolicy):
 
     def _report_preparation(self, members: Members) -> None:
         report = self._preparations.own_report(self.node.released_through)
-        readers = [node for node, code in members.codes.items() if code.program]  # release 0.12.0 has none
-        self._peers.send([Envelope(node, report) for node in readers if node != self.node.me])
+        self._peers.send([Envelope(node, report) for node in members.codes if node != self.node.me])
 
     # ---- the operator --------------------------------------------------------------------------------------
 

@@ -43,10 +43,9 @@ class Preparations:
         }
 
     def missing(self, members: Members, applied_slot: Slot) -> list[NodeId]:
-        """Returns the new peers without such a report. Release 0.12.0 sends none, and announces no program."""
+        """Returns the new peers without such a report."""
         reports = self.comparable(members, applied_slot)
-        peers = [each for each in members.new if each != self._me and members.codes[each].program]
-        return [each for each in peers if each not in reports]
+        return [each for each in members.new if each != self._me and each not in reports]
 
     def differing(self, members: Members, applied_slot: Slot) -> dict[NodeId, Prepared]:
         """Returns those of the reports whose conversion is not this member's."""

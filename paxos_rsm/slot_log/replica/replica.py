@@ -516,7 +516,7 @@ class Replica:
         if configuration is None or self.node.waits_for_state or self.transfer.fetching:
             return
         self.comparison.observe(self.machine.digests())
-        self.released += self.comparison.messages(self._digest_readers(configuration.everybody))
+        self.released += self.comparison.messages(sorted(configuration.everybody - {self.node.me}))
         result = self.comparison.judge(configuration.nodes)
         if result is None:
             return
@@ -527,13 +527,6 @@ class Replica:
             self.transfer.drop()
             self.snapshot_policy.lost(newest=0)
             self._fetch_state()
-
-    def _digest_readers(self, members: frozenset[NodeId]) -> list[NodeId]:
-        """Each copy can form a majority for a moment, and a member of release 0.12.0 stops after it has lost four."""
-        peers = sorted(members - {self.node.me})
-        if self.states is not None and self.repair.has_recurred:
-            return [each for each in peers if not self.states.runs_other_release(each)]
-        return peers
 
     def _repair(self, *, judges: bool) -> None:
         if judges and not self.node.waits_for_state:

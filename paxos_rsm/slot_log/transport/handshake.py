@@ -114,7 +114,7 @@ class Hello:
     oldest_compatible_version: int = KNOWS_NO_PAUSES
     """That of its service."""
     program: bytes = b""
-    """That of its raw state machine or service. Release 0.12.0 announces none."""
+    """That of its raw state machine or service. Empty for other kinds."""
     program_is_inherited: bool = False
     """Whether its directory has had that program since release 0.12.0, which did not compare programs."""
     ancestors: tuple[int, ...] = ()
@@ -290,7 +290,7 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
         return Refusal(RefusalReason.WRONG_CLUSTER, text, fatal=is_outsider)
     if not set(theirs.versions) & set(mine.versions):
         return Refusal(RefusalReason.VERSION, _other_protocol(mine, theirs), fatal=False)
-    if _is_too_old(theirs):  # not fatal, or the first upgraded member would stop all the others
+    if theirs.level < LEVEL_MIN:  # not fatal, or the first upgraded member would stop all the others
         return Refusal(RefusalReason.TOO_OLD, _old_release(mine, theirs), fatal=False)
     if theirs.machine_kind != mine.machine_kind:
         return Refusal(RefusalReason.VERSION, _other_machine(mine, theirs), fatal=is_outsider)
@@ -337,13 +337,6 @@ def _must_not_share_log(mine: Hello, theirs: Hello) -> bool:
     if mine.program_is_inherited and theirs.program_is_inherited:
         return False  # an upgrade of paxos_rsm must not stop members that have always differed
     return bool(differing_parts(mine, theirs))
-
-
-def _is_too_old(hello: Hello) -> bool:
-    """Releases 0.10.0 to 0.12.0 have the same level. They differ only for a service, which can pause since 0.12.0."""
-    if hello.level < LEVEL_MIN:
-        return True
-    return hello.machine_kind == "service" and hello.oldest_compatible_version == KNOWS_NO_PAUSES
 
 
 def check_own_log(mine: Hello, theirs: Hello) -> Refusal | None:

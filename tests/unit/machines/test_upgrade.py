@@ -113,9 +113,8 @@ def test_in_any_log_all_members_have_the_same_terms_and_only_one_program_works(s
     assert workers
 
 
-def test_the_first_terms_name_no_program_beside_the_previous_release():
-    assert first_terms(OLD, [NEW]) == TERMS
-    assert first_terms(OLD, [MemberCode(1, 1)]) == OF_0_12
+def test_the_first_terms_name_the_leaders_program():
+    assert first_terms(OLD) == TERMS
 
 
 @pytest.mark.parametrize(

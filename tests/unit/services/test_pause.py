@@ -37,7 +37,7 @@ async def call(stage, path, cents=0):
 async def stopped_cluster(order=range(3), pause_s=0, machine_class=Till, asks_leader=True):
     """Yields a function that starts a member of a cluster which had 5 cents, and was stopped member by member.
 
-    Without ``asks_leader``, they stop as those of release 0.12.0 do, so their snapshots are not paused.
+    Without ``asks_leader``, they stop without asking the leader, so their snapshots are not paused.
     """
     async with staged_cluster(3, machine_class) as stages, AsyncExitStack() as stack:
 

@@ -79,18 +79,14 @@ def test_format_3_of_the_same_version_counts_with_the_next_serial(cluster_versio
 
 
 def announced(machine, lowest):
-    """Returns the version of the announced terms, or None if the machine only repeats the cluster's version.
-
-    The other member has release 0.12.0.
-    """
-    peer = MemberCode(machine.code_version, 1)
+    """Returns the version of the announced terms, or None if the machine only repeats the cluster's version."""
+    peer = MemberCode(machine.code_version, 1, b"another program")
     (timeout,) = machine.announcements({VERSION: lowest, TERMS_FORMAT_2: 1}, lambda: {2: peer})
     if not isinstance(timeout, NewForm):
         assert timeout == Timeout(VERSION, machine.cluster_version)
         return None
     version = servicer_pb2.ServiceTerms.FromString(timeout.form).code_version
     assert timeout == Timeout(VERSION, lowest)
-    assert timeout.form == encoded(version, 2)
     return version
 
 

@@ -39,7 +39,7 @@ def full_store(answering: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
         return
     fullest = max(limited, key=_used_share)
     used = _used_share(fullest)
-    if _discards_history(fullest):
+    if fullest.discardable_bytes:  # the store compacts old versions by itself to fit new data
         used -= fullest.old_bytes / fullest.quota_bytes
         remedy = DELETE_KEYS
     elif fullest.old_bytes > OLD_SHARE * fullest.quota_bytes:
@@ -65,14 +65,6 @@ def full_store(answering: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
 
 def _used_share(server: pb.ServerOverview) -> float:
     return server.state_bytes / server.quota_bytes
-
-
-def _discards_history(server: pb.ServerOverview) -> bool:
-    """Whether the store compacts old versions by itself to fit new data, so that they do not count as used."""
-    if server.discardable_bytes:
-        return True
-    # Release 0.3 does not report the discardable bytes.
-    return server.history_limit == pb.HISTORY_LIMIT_QUOTA and _used_share(server) < 1
 
 
 def _compaction_remedy(server: pb.ServerOverview, *, lacks_retention: bool) -> str:

@@ -48,8 +48,6 @@ class Repair:
         self._lost: Difference | None = None
         """The latest difference that this member has lost."""
         self._stands_by_until = -inf
-        self._copies = 0
-        """The number of copies during the present stand-by."""
         self._led_at = -inf
         self._yields_until = -inf
 
@@ -61,11 +59,6 @@ class Repair:
     def stand_by_s(self) -> float:
         """Seconds until the stand-by ends, unless the state differs again. 0 without a stand-by."""
         return max(0.0, self._stands_by_until - self._now)
-
-    @property
-    def has_recurred(self) -> bool:
-        """Whether this member has needed several copies during its present stand-by."""
-        return self._copies > 1 and self.stand_by_s > 0
 
     @property
     def refuses_calls(self) -> bool:
@@ -102,8 +95,6 @@ class Repair:
             self._led_at = -inf
         self._owes_copy = True
         if may_recur:
-            if not self.stand_by_s:
-                self._copies = 0
             self._stands_by_until = self._now + STAND_BY_S
 
     def _lost_among(self, differences: list[Difference]) -> Difference | None:
@@ -185,5 +176,4 @@ class Repair:
     def copied(self, size: int) -> None:
         """Notes that a snapshot of ``size`` bytes has replaced the state."""
         self.is_copying = self._owes_copy = False
-        self._copies += 1
         self._next_copy_at = self._now + max(GAP_S, size / GAP_BYTES_PER_S)

@@ -321,13 +321,6 @@ class StateCheck:
         if (values := message.digest[DIGEST_BYTES:]) and message.code == self._code:
             self._values[sender] = message.slot, values
 
-    def runs_other_release(self, node: NodeId) -> bool:
-        """Whether a peer has reported another release of paxos_rsm than this member's."""
-        if node not in self._heard:
-            return False
-        _, theirs = self._heard[node]
-        return theirs.code.partition(" ")[0] != self._code.partition(" ")[0]
-
     @property
     def uncompared(self) -> int:
         """Number of the other members with which this one does not compare its state at present."""

@@ -194,7 +194,7 @@ class Transfer:
                 # Parts on their way may be lost. A part that arrives twice is written once.
                 fetch.asked = fetch.received
                 fetch.progress_at = now
-                fetch.window.timed_out(has_gap=bool(fetch.early))
+                fetch.window.timed_out()
                 self._request_parts()
         # Refill the token bucket. Its limit keeps an idle period from causing a large burst.
         budget_max = max(self._rate, WINDOW_PARTS * self._part_bytes)

@@ -350,13 +350,14 @@ def test_a_full_gate_takes_other_sessions_and_reports_what_it_has_dropped():
     assert leader.object.count == 11
 
 
-def test_an_executed_frame_is_answered_whole_for_servers_that_cannot_join_results():
+def test_an_executed_frame_is_answered_again_without_a_run():
     leader = Leader(jobs_max=300)
     frame = leader.send(*[ADD] * 300)
     leader.run(20)
+    answered = len(leader.outcomes)
     leader.gate.offer([frame])
     leader.run(1)
-    assert len(leader.outcomes[-1].results) == leader.runs == 300
+    assert sum(len(each.results) for each in leader.outcomes[answered:]) == leader.runs == 300
 
 
 def test_a_gate_far_above_its_limit_still_takes_the_first_frame_of_a_session():

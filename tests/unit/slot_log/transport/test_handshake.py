@@ -388,19 +388,8 @@ def test_a_hello_without_a_promise_is_malformed():
         hello_from_pb(message)
 
 
-@pytest.mark.parametrize(
-    ("kind", "level", "oldest_compatible_version", "is_refused"),
-    [
-        ("store", LEVEL_MIN, 0, False),
-        ("store", LEVEL_MIN - 1, 0, True),
-        ("service", 9, 1, False),
-        ("service", 9, 0, True),
-    ],
-)
-def test_a_release_before_the_previous_one_is_refused_and_keeps_running(
-    kind, level, oldest_compatible_version, is_refused
-):
-    theirs = replace(N2, machine_kind=kind, level=level, oldest_compatible_version=oldest_compatible_version)
-    refusal = check_hello(replace(ME, machine_kind=kind), theirs, book(True))
+@pytest.mark.parametrize(("level", "is_refused"), [(LEVEL_MIN, False), (LEVEL_MIN - 1, True)])
+def test_a_release_before_the_previous_one_is_refused_and_keeps_running(level, is_refused):
+    refusal = check_hello(ME, replace(N2, level=level), book(True))
     assert bool(refusal) is is_refused
     assert refusal is None or (not refusal.fatal and "Stop all members" in refusal.message)

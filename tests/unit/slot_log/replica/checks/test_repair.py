@@ -290,20 +290,6 @@ async def test_the_clients_of_a_raw_machine_move_to_the_leader():
             assert await client.query(b"") == told
 
 
-async def test_repeated_copies_never_outvote_a_member_of_another_release():
-    """Release 0.12.0 repairs nothing without a majority, and stops if it is outvoted too often."""
-    async with staged_cluster(3, Fees) as stages:
-        charge(stages, 1, 2, 3)
-        old = stages[2].loop.replica
-        old.states._code, verdicts = "0.12.0 1 hash", []
-        old.repair.judge = lambda differences: None
-        stages[2].loop._report_difference = lambda difference: verdicts.append(difference.verdict.name)
-        for _ in range(10 * GAP_S):
-            await add(stages[0])
-            await asyncio.sleep(1)
-        assert verdicts.count("MINORITY") <= 1
-
-
 class Migrated(Fees):
     code_version = 2
     migrations = {2: lambda state: state | {"cents": state["cents"] + 1000}}  # noqa: RUF012

@@ -7,7 +7,6 @@ import pytest
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.paxos.messages import SnapshotChunk
-from paxos_rsm.slot_log.replica.snapshots import transfer
 from paxos_rsm.slot_log.replica.snapshots.transfer import (
     PART_BYTES,
     PEER_REQUESTS_MAX,
@@ -154,17 +153,6 @@ def test_a_stall_repeats_no_more_than_the_smallest_window():
     link.run()
     assert link.written == link.size
     assert PARTS < link.sent <= PARTS + WINDOW_PARTS
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("one_way_ticks", [2, 5, 13])
-def test_a_peer_that_queues_only_eight_requests_is_still_twice_as_fast_as_the_smallest_window(
-    monkeypatch, one_way_ticks
-):
-    monkeypatch.setattr(transfer, "PEER_REQUESTS_MAX", 8)
-    link = Link(one_way_ticks)
-    assert link.run() <= PARTS / WINDOW_PARTS * (2 * one_way_ticks + 1) / 2
-    assert link.sent < 1.1 * PARTS
 
 
 def test_the_largest_window_fits_into_the_queue_and_the_window_of_the_stream():
