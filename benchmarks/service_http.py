@@ -4,6 +4,7 @@
 
 ``h2load`` sends the calls to the leader's service port. With HTTP/1.1, each call in flight has a connection. With
 HTTP/2, all share one. Each load of commands is checked against the balance of its account.
+The same port also gets each load through gRPC, in turns with JSON, so that the two can be compared.
 
 The application runs in one uvicorn worker, because its state is in memory. It writes no access log, and serves only
 HTTP/1.1. It needs httptools and uvloop, which ``fastapi[standard]`` installs, because uvicorn is much slower without.
@@ -32,6 +33,7 @@ import uvicorn
 from fastapi import FastAPI
 from pydantic import BaseModel
 
+from benchmarks import service
 from benchmarks.peers.stores import Store, all_stores
 from benchmarks.peers.unary import KEY, VALUE, WARM_UP_S, lasting, latencies_ms, parse, revision, settled
 from benchmarks.run import cpu_s
@@ -48,7 +50,9 @@ STORE_CALLS = {
     "puts": ("/v3/kv/put", json.dumps(RANGE | {"value": base64.b64encode(VALUE).decode()})),
     "ranges": ("/v3/kv/range", json.dumps(RANGE)),
 }
-HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
+HTTP1, HTTP2, GRPC = "HTTP/1.1", "HTTP/2", "gRPC"
+MESSAGES = {"commands": service.DEPOSIT, "queries": service.ACCOUNT}
+"""The requests of CALLS in protobuf."""
 LOADS = {f"{IN_FLIGHT} in flight": IN_FLIGHT, "sequential": 1}
 BASELINE_PACKAGES = "fastapi", "uvicorn", "httptools", "uvloop"
 
@@ -117,14 +121,13 @@ def measure(
     connections = ["--h1", f"-c{in_flight}"] if http == HTTP1 else [f"-m{in_flight}"]
     with tempfile.TemporaryDirectory(prefix="h2load-") as folder:
         body, log = Path(folder, "body"), Path(folder, "log")
-        body.write_text(request, encoding="ascii")
-        options = [
-            *connections,
-            lasting(seconds),
-            f"--log-file={log}",
-            "-H",
-            "content-type: application/json",
-        ]
+        options = [*connections, lasting(seconds), f"--log-file={log}"]
+        if http == GRPC:
+            body.write_bytes(b"\0" + len(MESSAGES[kind]).to_bytes(4, "big") + MESSAGES[kind])
+            options += ["-H", "content-type: application/grpc", "-H", "te: trailers"]
+        else:
+            body.write_text(request, encoding="ascii")
+            options += ["-H", "content-type: application/json"]
         before, before_s = settled(count, address), cpu_s(*pids)
         output = subprocess.check_output(
             ["h2load", *options, "-d", body, f"http://{address}{path}"], text=True
@@ -133,6 +136,8 @@ def measure(
         load, latencies = parse(output), latencies_ms(log.read_text(encoding="ascii"))
     if not load.succeeded:
         raise RuntimeError(f"none of the {kind} at {address} has succeeded")
+    if http == GRPC and load.body_bytes < load.succeeded * len(service.ACCOUNT):  # h2load ignores grpc-status
+        raise RuntimeError(f"some of {load.succeeded:,} {kind} at {address} had no response")
     if kind in ("commands", "puts") and not load.succeeded <= executed <= load.started:
         raise RuntimeError(f"{load.succeeded:,} {kind} succeeded, but {address} has executed {executed:,}")
     return {
@@ -154,6 +159,7 @@ def compare(cluster: LocalCluster, ports: Sequence[int], rounds: int, seconds: f
 
     with fastapi_server() as (alone, pid):
         servers = {
+            f"three members, {GRPC}": partial(at_leader, GRPC),
             f"three members, {HTTP1}": partial(at_leader, HTTP1),
             f"three members, {HTTP2}": partial(at_leader, HTTP2),
             f"FastAPI, {HTTP1}": partial(measure, alone, [pid], HTTP1),
