@@ -9,6 +9,7 @@ from paxos_rsm.objects.call_encoding import CurrentMethod
 from paxos_rsm.objects.codec.annotations import attributes_of
 from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
 from paxos_rsm.objects.codec.reader import TypeReader
+from paxos_rsm.objects.idle_limits import idle_limits
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.methods import METHOD, Marked, Method
 from paxos_rsm.objects.packing import Packing
@@ -137,6 +138,7 @@ class Definition:
         """Reports declarations that work in plain Python but not on servers."""
         self.object_to(*lost_methods(self.cls))
         self.object_to(*unsupported_declarations(self.cls, self.nodes, self.methods.values()))
+        self.object_to(*idle_limits(self.cls, self.annotations, self.nodes.values(), self.methods.values()))
         self.object_to(*getattr(self.cls, "_wrong_constants", tuple)())  # of a ready-made object
         for method in self.methods.values():
             if problem := wrong_wrapper(method):
