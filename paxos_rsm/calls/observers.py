@@ -3,11 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
-from paxos_rsm.machines.base import Caller
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.net.builtin.server_call import RpcMethod, ServerCall
 from paxos_rsm.slot_log.replica.frames.local_sessions import Pending
-from paxos_rsm.store.machine.types import Command, KvError
 from paxos_rsm.v1 import session_pb2
 
 
@@ -48,9 +46,7 @@ class CallCounter(Protocol):
 
 
 class Auditor(Protocol):
-    """Records what users did. ``error`` is empty or None if the action was allowed."""
-
-    def command(self, caller: Caller, command: Command, error: KvError | None, slot: int) -> None: ...
+    """Records what users did. ``error`` is empty if the action was allowed."""
 
     def login(self, user: str, error: str = ...) -> None: ...
 

@@ -269,10 +269,8 @@ class Identities:
         return known.user
 
     def start(self) -> None:
-        """Starts to learn tokens, and starts the audit. A replayed log does not tell which tokens have expired."""
+        """Starts to learn tokens. A replayed log does not tell which tokens have expired."""
         self._machine.on_access_change = self._changed
-        if self.audit is not None:
-            self._machine.on_check = self.audit.command
 
     def admit(self, login: Authenticate) -> None:
         """Makes a token valid at this server only, without the log."""

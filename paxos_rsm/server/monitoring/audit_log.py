@@ -4,8 +4,10 @@
      "allowed": false, "error": "etcdserver: permission denied", "slot": 4711}
 
 Every member writes the same lines for commands, because the state machine checks them when it applies them. The server
-that a client uses writes the lines of reads, logins, and methods that need a role. Entries that are replayed at a start
-get no second line.
+that a client uses writes the lines of reads, logins, and methods that need a role.
+
+A crash loses the newest lines. The next run then writes a line with ``gap``, and those of the commands that it replays
+and that the file lacks (``audit_progress.py``). A snapshot from another member leaves a gap too.
 
 A thread writes the file, which can be moved away at any time. The server never waits for it: a command is decided
 before its line exists, so a member that waited would only fall behind. If the thread cannot write, or more than
@@ -14,8 +16,10 @@ before its line exists, so a member that waited would only fall behind. If the t
 
 import json
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -23,6 +27,15 @@ from typing import Any
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Caller
+from paxos_rsm.server.monitoring.audit_progress import (
+    AuditPosition,
+    AuditProgress,
+    last_position,
+    read_progress,
+    tail_of,
+    write_progress,
+)
+from paxos_rsm.slot_log.datadir.directory import DataDirectory
 from paxos_rsm.store.machine import access_commands as access
 from paxos_rsm.store.machine import types as kv
 from paxos_rsm.util.os.home import with_home
@@ -82,6 +95,17 @@ class AuditLog:
         """Whether the last write has failed."""
         self._reported = 0
         """Number of missing lines that the file already reports."""
+        self._directory: DataDirectory | None = None
+        """Set once the directory records this run."""
+        self._recorded = AuditPosition(0, 0)
+        """Commands up to here have got their lines in earlier runs."""
+        self._position = AuditPosition(0, 0)
+        """That of the last command of this run."""
+        self._is_replaying = False
+        self._is_first_run = False
+        """Whether nothing is known of earlier runs. The replay then gets no lines, because it may have them."""
+        self._is_synced = False
+        """Whether the thread has ended with a durable file."""
         try:
             self._file = AppendedFile(self._path)
         except OSError as error:
@@ -89,11 +113,54 @@ class AuditLog:
         self._thread = Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
 
+    def resume(self, directory: DataDirectory) -> None:
+        """Continues the audit log of the member's last run, and marks the gap if that crashed. Blocks.
+
+        :meth:`command` must then get all commands, also those of the replay, until :meth:`end_replay`.
+        """
+        progress = read_progress(directory)
+        self._directory, self._is_replaying, self._is_first_run = directory, True, progress is None
+        if progress is not None:
+            self._recorded = progress.position
+        if progress is None or progress.is_complete:
+            write_progress(directory, AuditProgress(self._recorded, self._now_s(), is_complete=False))
+            return
+        tail = tail_of(self._path) if self._file.inherited is None else b""
+        self._recorded = last_position(tail, self._member, progress)
+        if tail and not tail.endswith(b"\n"):
+            with suppress(OSError):  # the thread reports it at its first write
+                self._file.write(b"\n")
+        self._mark_gap("crash")
+
+    def end_replay(self) -> None:
+        self._is_replaying = False
+
+    def installing(self, begins: bool) -> None:
+        """Marks the gap of the commands that a snapshot replaces."""
+        if not begins:
+            self._mark_gap("snapshot")
+
+    def _mark_gap(self, cause: str) -> None:
+        after_slot = max(self._position, self._recorded).slot
+        self._waiting.put(
+            {"time": self._clock(), "member": self._member, "gap": cause, "after_slot": after_slot}
+        )
+
+    def _now_s(self) -> float:
+        """Returns the time, rounded down to milliseconds as in a line."""
+        return math.floor(self._clock() * 1000) / 1000
+
     def command(self, caller: Caller, command: kv.Command, error: kv.KvError | None, slot: int) -> None:
         """Adds a line for a command, or for a read, whose slot is 0."""
         what = described(command)
-        if what is not None and not (caller.is_server and isinstance(command, kv.Compact)):
-            self._add(caller.user, what, "" if error is None else error.message, slot)
+        if what is None or (caller.is_server and isinstance(command, kv.Compact)):
+            return
+        if slot:
+            line = self._position.line + 1 if slot == self._position.slot else 1
+            self._position = AuditPosition(slot, line)
+            if self._position <= self._recorded or (self._is_first_run and self._is_replaying):
+                return
+        self._add(caller.user, what, "" if error is None else error.message, slot)
 
     def login(self, user: str, error: str = "") -> None:
         """Adds a line for a login with a password. ``error`` is empty if it succeeded."""
@@ -109,6 +176,9 @@ class AuditLog:
         self._thread.join(CLOSE_S)
         if self._thread.is_alive():
             log.error("the audit log is blocked; its last lines are lost", extra={"path": str(self._path)})
+        elif self._is_synced and self._directory is not None:
+            position = max(self._position, self._recorded)
+            write_progress(self._directory, AuditProgress(position, self._now_s(), is_complete=True))
 
     def _add(self, user: str, what: Mapping[str, Any], error: str, slot: int = 0) -> None:
         """Queues a line for the thread, or counts it as dropped if too many are waiting."""
@@ -128,6 +198,8 @@ class AuditLog:
             line["error"] = error
         if slot:
             line["slot"] = slot
+        if self._is_replaying:
+            line["replayed"] = True  # its time is that of the start
         self._waiting.put(line)
 
     # ---- in the thread -------------------------------------------------------------------------------------
@@ -144,6 +216,9 @@ class AuditLog:
                 pass
             is_open = batch[-1] is not None
             self._write([line for line in batch if line is not None])
+        with suppress(OSError):  # the next run marks a gap
+            self._file.sync()
+            self._is_synced = not self._is_failing
         self._file.close()
 
     def _write(self, lines: list[dict[str, Any]]) -> None:

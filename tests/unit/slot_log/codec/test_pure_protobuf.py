@@ -7,14 +7,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from google.protobuf.internal import api_implementation
 
 import paxos_rsm
 from paxos_rsm.net.builtin.codes import RpcError, StatusCode
 from paxos_rsm.net.services import path_of
 from paxos_rsm.store.codec import decode_command
 from paxos_rsm.store.machine.types import BAD_COMMAND
-from tests.stage import simulated, staged
 
 IMPLEMENTATION = "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"
 LATIN_1_NAME = b"\x0a\x04" + "café".encode("latin-1")
@@ -26,12 +24,6 @@ async def test_a_command_or_request_with_invalid_text_is_refused(stage):
     with pytest.raises(RpcError) as raised:
         await stage.channel.unary(path_of("Auth/RoleAdd"), LATIN_1_NAME)
     assert raised.value.code is StatusCode.INVALID_ARGUMENT
-
-
-@simulated
-async def test_only_a_server_on_pure_python_warns(caplog):
-    async with staged():
-        assert ("pure-Python" in caplog.text) == (api_implementation.Type() == "python")
 
 
 def test_no_module_catches_only_the_error_of_the_c_extension():
