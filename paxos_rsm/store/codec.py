@@ -67,6 +67,9 @@ OPTIONS_BYTES_MAX = 48
 SHARED_VALUE_BYTES = 16 * 1024
 """A larger value is not copied into a large response. The store's own bytes are one of its parts."""
 
+UNDECODABLE = b"\xff"
+"""Stands for a damaged command in the log. It ends inside a tag, so every build refuses it."""
+
 _new: Callable[..., Any] = tuple.__new__
 
 
@@ -227,6 +230,20 @@ def _parse_command(data: bytes, txn_ops_max: int) -> Command | KvError:
         return t.BAD_COMMAND
     kind = message.WhichOneof("request")
     return t.BAD_COMMAND if kind is None else request_from_pb(getattr(message, kind), txn_ops_max)
+
+
+def portable_command(data: bytes) -> bytes:
+    """Returns a client's KvCommand in a form that every build of protobuf decodes as this one does.
+
+    Builds disagree on damaged input, such as an oversized tag or a stray group. So the server that receives a command
+    decides what it means, and the log gets only bytes that an encoder has written.
+    """
+    try:
+        message = pb.KvCommand.FromString(data)
+    except DECODE_ERRORS:
+        return UNDECODABLE
+    message.DiscardUnknownFields()
+    return message.SerializeToString() or UNDECODABLE
 
 
 def request_from_pb(message: Request, txn_ops_max: int = TXN_OPS_MAX) -> Command:
@@ -686,5 +703,6 @@ class KvCodec:
     # The functions themselves, without another call in between: `decode_checked` runs for each command.
     decode = staticmethod(decode_command)
     decode_checked = staticmethod(decode_checked)
+    portable = staticmethod(portable_command)
     encode_result = staticmethod(encode_result)
     encode_large_result = staticmethod(encode_large_result)

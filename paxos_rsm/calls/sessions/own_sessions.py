@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Any, Protocol
 
+from paxos_rsm.calls.sessions.portable import portable_for
 from paxos_rsm.config.definitions import Tuning
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
@@ -75,6 +76,7 @@ class OwnSessions:
         """``encode`` makes the bytes that clients get. Without it, results are those of the state machine."""
         self.encode = encode
         self._replica = replica
+        self._portable = portable_for(replica)
         self._frame_bytes_max = tuning.frame_bytes_max
         self._in_flight_max = tuning.unary_in_flight_max
         self._session_count = session_count
@@ -110,6 +112,8 @@ class OwnSessions:
             raise Unavailable("this server is stopping; use another one")
         if self.in_flight >= self._in_flight_max:
             raise ResourceExhausted(f"{self.in_flight} unary requests are already in flight at this server")
+        if self._portable is not None:
+            command = self._portable(command)
         self._waiting.append((command, waiter, caller))
         if caller is not None:
             self._has_callers = True

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from paxos_rsm.calls.methods import failure_of, parse
 from paxos_rsm.calls.observers import CallCounter, LatencyObserver, RequestSampler
 from paxos_rsm.calls.sessions.frame_line import FrameLine
+from paxos_rsm.calls.sessions.portable import portable_for
 from paxos_rsm.errors import InvalidArgument, PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.net.builtin.codes import StatusCode
@@ -45,6 +46,7 @@ class SessionFrames:
 
     def __init__(self, intake: FrameIntake, call: ServerCall, resume_reading: Callable[[], None]) -> None:
         self._intake = intake
+        self._portable = portable_for(intake.replica)
         self._call = call
         self._resume_reading = resume_reading
         self._handle: Attachment | None = None
@@ -89,6 +91,12 @@ class SessionFrames:
         is_admitted, self._is_admitted = self._is_admitted, False
         message = parse(pb.Frame, frame)
         first_seq = message.first_seq
+        if self._portable is not None:
+            received = message.commands[:]
+            commands = list(map(self._portable, received))
+            if commands != received:
+                message.commands[:] = commands
+                frame = message.SerializeToString()
         if caller is not None:
             frame += caller_field(caller)
         try:

@@ -64,6 +64,9 @@ class CommandCodec(Protocol):
     def decode_checked(self, data: bytes, txn_ops_max: int = ...) -> Command | KvError:
         """Like :meth:`decode`, but returns the error of `check` instead of an invalid command."""
 
+    def portable(self, data: bytes) -> bytes:
+        """Returns bytes that every member decodes as this one decodes ``data``. Never raises."""
+
     def encode_result(self, result: Result) -> bytes:
         """Returns the bytes of a result."""
 
@@ -200,6 +203,10 @@ class KeyValueMachine(JumpingStateMachine, SteppedStateMachine):
         return self._store.leases.ids()
 
     # ---- commands ----------------------------------------------------------------------------------------
+
+    def portable(self, command: bytes) -> bytes:
+        """Returns what a server must log in place of a client's command, so that all members decode it alike."""
+        return self._codec.portable(command)
 
     def jump(self, time_ms: int) -> None:
         self._store.jump(time_ms)

@@ -11,10 +11,10 @@ from importlib import import_module
 from typing import Any, Generic, TypeVar
 
 import pytest
+from google.protobuf.internal import api_implementation
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.services.state.declared.dumps import load_state
-from paxos_rsm.util.protobuf import IS_PURE_PYTHON
 from tests.support.declared_states import (
     Box,
     Crate,
@@ -218,7 +218,7 @@ def test_a_deeper_message_is_refused():
         dump(holding(whole))
 
 
-@pytest.mark.skipif(IS_PURE_PYTHON, reason="it refuses to parse such strings")
+@pytest.mark.skipif(api_implementation.Type() == "python", reason="it refuses to parse such strings")
 @pytest.mark.parametrize(
     "request_bytes",
     [

@@ -1,0 +1,58 @@
+"""Members with different builds of protobuf agree on damaged commands, whichever of them receives one."""
+
+import contextlib
+
+import grpc
+import msgspec
+
+from paxos_rsm import Client, ClientError, Replicated, command
+from paxos_rsm.util.varint import length_delimited
+from tests.integration.waiting import TIMEOUT_S, eventually, same_state
+
+DAMAGED_END = b"\xa8\xdf\xe9\xe8{j"
+"""An unknown field whose tag exceeds 32 bits. Only pure Python skips it."""
+PUT, TXN, SUCCESS = 2, 4, 2
+
+
+class BuildTally(Replicated):
+    count: int = 0
+
+    @command
+    def add(self) -> None:
+        self.count += 1
+
+
+def put(key):
+    return length_delimited(1, key.encode()) + length_delimited(2, b"1")
+
+
+def test_members_agree_on_damaged_commands(new_cluster):
+    cluster = new_cluster(objects={"tally": BuildTally})
+    cluster["n1"].environment["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"
+    cluster.start()
+    for server in cluster["n1"], cluster["n2"]:
+        txn = length_delimited(
+            TXN, length_delimited(SUCCESS, length_delimited(PUT, put(f"{server.name}/txn")))
+        )
+        commands = [
+            length_delimited(PUT, put(f"{server.name}/outer")) + DAMAGED_END,
+            length_delimited(PUT, put(f"{server.name}/inner") + DAMAGED_END),
+            b"\0\0" + msgspec.msgpack.encode((txn + DAMAGED_END, [b"\0tally\0add\0\x90"])),
+        ]
+        with Client(server.endpoint, timeout_s=TIMEOUT_S) as kv:
+            kv.object(BuildTally, "tally").add()
+            for each in commands:
+                with contextlib.suppress(ClientError):
+                    kv.submit(each)
+        options = [("grpc.enable_http_proxy", 0)]
+        with (
+            grpc.insecure_channel(str(server.endpoint), options) as channel,
+            contextlib.suppress(grpc.RpcError),
+        ):
+            channel.unary_unary("/etcdserverpb.KV/Put")(put(f"{server.name}/etcd") + DAMAGED_END, TIMEOUT_S)
+
+    for server in cluster:
+        with Client(server.endpoint, timeout_s=TIMEOUT_S) as kv:
+            for key in "outer", "inner", "txn", "etcd":
+                assert kv.get(f"n1/{key}").value == b"1", (server.name, key)
+    eventually(lambda: same_state(cluster), "equal states")
