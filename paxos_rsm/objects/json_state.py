@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache
+from itertools import pairwise
 from typing import Annotated, Any
 
 import msgspec
@@ -24,6 +25,7 @@ from paxos_rsm.objects.replicated import Scheduled, Seconds
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import EventsShape
 from paxos_rsm.objects.state.stack import retry_on_overflow
+from paxos_rsm.store.revision_jumps import is_jump
 
 TIMERS, LEASES, TIMERS_MADE = BOOKKEEPING = "_timers", "_Replicated__leases", "_timers_made"
 
@@ -100,7 +102,7 @@ def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
             place = JsonPlace(path, notes, getattr(_initial(definition.cls), name, None), section == "state")
             values[name] = retry_on_overflow(_section_and_type(definition, name)[1].from_json, content, place)
             positions = list(values[name]) if section == "events" else []
-            if positions and positions != list(range(first := max(positions[0], 1), first + len(positions))):
+            if positions and not _are_in_sequence(positions):
                 raise WrongJson(f"{path}: the positions of events must be positive and consecutive")
     if notes.warnings:  # without the path and the message, which may contain user data
         attributes = sorted({re.split(r"[.[:]", each)[1] for each in notes.warnings})
@@ -112,6 +114,12 @@ def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
     if definition.shapes.keys() - values.keys():  # take absent attributes from a new object
         return state_from_json(definition, state_to_json(definition, definition.cls())) | values
     return values
+
+
+def _are_in_sequence(positions: list[int]) -> bool:
+    """Whether events could have these positions, which are consecutive except at a restore."""
+    steps_fit = all(later == earlier + 1 or is_jump(earlier, later) for earlier, later in pairwise(positions))
+    return positions[0] > 0 and steps_fit
 
 
 def stored(definition: Definition, values: Mapping[str, Any], journal: Journal) -> dict[str, Any]:

@@ -132,7 +132,7 @@ class AsyncEventWatch(Generic[E]):
         if start != self._after:
             raise EventsLost(
                 f"{self._title}: the servers no longer keep the events {self.position + 1} to {start}. Go on with "
-                f"after={start}, or let them keep more: Events(keep=...)",
+                f"after={start}. Unless a restore has lost them, let the servers keep more: Events(keep=...)",
                 start,
             )
         self._events.extend(events)

@@ -34,8 +34,12 @@ class Risky(Replicated):
         BAD[how]()
 
     @command
-    def misbehave_later(self, how: str) -> None:
-        self.after(0, self.misbehave, how)
+    def misbehave_later(self, how: str) -> int:
+        return self.after(0, self.misbehave, how)
+
+    @command
+    def call_off(self, timer: int) -> bool:
+        return self.cancel(timer)
 
     @command
     def die_once(self, marker: str) -> int:

@@ -7,7 +7,7 @@ import json
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from itertools import chain, count, repeat
+from itertools import chain, count, pairwise, repeat
 from typing import Any
 from zlib import crc32
 
@@ -19,7 +19,7 @@ from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_to_json
-from paxos_rsm.objects.machine.calls import failure
+from paxos_rsm.objects.machine.calls import WITHOUT_VALUES, failure
 from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind, as_exception
 from paxos_rsm.objects.machine.form_notices import DECODE_NEW_FORM, next_notice
 from paxos_rsm.objects.machine.local_class import LocalClass
@@ -44,6 +44,11 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 MISSING = "that object does not exist"
 DECODE_CONDITIONAL = msgspec.msgpack.Decoder(tuple[StateVersion, int, StateVersion, bytes]).decode
 """An effect in the log: the version and the time from which it was computed, the version after it, and the Effect."""
+RETRY_DELAYS_MS = (5_001, 60_001, 600_001, 1_800_001)
+"""Milliseconds before each retry of a failed timer. The last one repeats.
+
+The state has no count of failures, so a timer's delay stands for it. The odd millisecond sets it apart from usual ones.
+"""
 
 log = logging.getLogger(__name__)
 
@@ -536,6 +541,11 @@ class ObjectMachine(RunsRounds):
         self._snapshots.restore(chunks)
         self._seen = None
 
+    def resume_events_at(self, position: int) -> None:
+        """Makes the positions of events jump, after a restore or a rescue."""
+        self.stored.journal.events_resume_at = position
+        self.stored.uncopied = None  # the executor needs a new copy
+
     def clear(self) -> None:
         """Resets the state, as if the object had never been created."""
         self.stored.clear()
@@ -667,18 +677,35 @@ class ObjectMachine(RunsRounds):
     def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
         """Removes a timer and executes its call. Returns the Outcome as one byte.
 
+        If the call fails, the timer starts again, except in old logs without effects. An exception that the command
+        declares is an answer, and ends the timer.
+
         If ``stopped`` gives a reason, the timer fails without running. Raises NotAgreed, and keeps the timer, if this
         class cannot run its call.
         """
         if self.stored.form.has_effects and not stopped:
             self.stored.rules.method_for_timer(self._scheduled(timer).call)  # or the timer stays pending
+        scheduled = self._scheduled(timer)
         call = self._end_timer(timer)
-        if stopped:
-            return bytes([Outcome.FAILED])
-        self.stored.check_timers([call])
-        return self.stored.calls.execute(self.object, [call], [(at.slot, at.index, timer)], by_timer=True)[0][
-            :1
-        ]
+        outcome: int = Outcome.FAILED
+        if not stopped:
+            self.stored.check_timers([call])
+            position = at.slot, at.index, timer
+            [answer] = self.stored.calls.execute(self.object, [call], [position], by_timer=True)
+            outcome = answer[0]
+        if outcome >= WITHOUT_VALUES and self.stored.form.has_effects:
+            self._retry_later(timer, scheduled)
+        return bytes([outcome])
+
+    def _retry_later(self, timer: int, failed: Scheduled) -> None:
+        """Starts a failed timer again, under the same ID. A lease stays ended, and only its call is pending."""
+        next_delays: dict[int | datetime, int] = dict(pairwise((*RETRY_DELAYS_MS, RETRY_DELAYS_MS[-1])))
+        delay_ms = next_delays.get(failed.due, RETRY_DELAYS_MS[0])
+        journal = self.stored.journal
+        mark = journal.begin_from_log()
+        vars(self.object)[TIMERS][timer] = Scheduled(failed.call, delay_ms)
+        journal.armed.append(timer)
+        journal.end(mark)
 
     def _is_early(self, timer: int) -> bool:
         """Whether a timer is set for a time that the cluster's clock has not reached.

@@ -73,6 +73,8 @@ class ObjectSnapshots:
         journal, form, quarantine = stored.journal, stored.form, stored.quarantine
         header: dict[str, Any] = {"version": form.version}
         header |= {"time_ms": journal.time_ms, "checksum": journal.checksum}
+        if journal.events_resume_at:
+            header["events_resume_at"] = journal.events_resume_at
         if stored.has_strict_notice:
             header["strict"] = True
         if form.has_effects or stored.parts:
@@ -178,6 +180,7 @@ class ObjectSnapshots:
         for _ in parts:
             pass
         journal.time_ms, journal.checksum = header["time_ms"], header["checksum"]
+        journal.events_resume_at = header.get("events_resume_at", 0)
         journal.armed = list(state[TIMERS])
         journal.lock()
         compute = self._with_constants(packing.compute)

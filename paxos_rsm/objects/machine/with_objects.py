@@ -87,6 +87,30 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
 
     # ---- commands ------------------------------------------------------------------------------------------
 
+    def portable(self, command: bytes) -> bytes:
+        if not command.startswith(b"\0"):
+            return super().portable(command)
+        if not command.startswith(b"\0\0"):  # a call of an object, which has no protobuf
+            return command
+        try:
+            txn, calls = msgspec.msgpack.decode(command[2:], type=tuple[bytes, list[bytes]])
+        except msgspec.DecodeError:
+            return command
+        return b"\0\0" + msgspec.msgpack.encode((super().portable(txn), calls))
+
+    def jump(self, time_ms: int) -> None:
+        """The positions of events jump with the revision, because watchers may have saved those of lost events."""
+        events_must_jump = self._store.events_must_jump
+        super().jump(time_ms)
+        if events_must_jump:
+            for machine in self._existing().values():
+                machine.resume_events_at(self._store.revision)
+
+    def bump_revision(self, by: int | None) -> None:
+        super().bump_revision(by)
+        if by is None:
+            self._store.events_must_jump = bool(self._existing())
+
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
         """Applies commands that were logged without a caller and without effects."""
         return self.apply_effects(None, commands, None, at)

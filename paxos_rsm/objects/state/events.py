@@ -69,12 +69,20 @@ class Events(Generic[E]):
         events, position = self.elements, self.position + 1
         events[position] = deepcopy(event) if events.value_shape.has_records else event
         while len(events) > self.keep:
-            del events[position - len(events) + 1]
+            del events[self._oldest()]
 
     @property
     def position(self) -> int:
-        """The number of events that were ever sent. The first one has the position 1."""
-        return next(reversed(self.elements), 0)
+        """The position of the last event. Positions count from 1, and jump over the lost ones after a restore."""
+        return max(next(reversed(self.elements), 0), self._journal.events_resume_at)
+
+    def _oldest(self) -> int:
+        """Returns the position of the oldest event. A search is slow, because a dict keeps the room of deleted keys."""
+        without_jump = self.position - len(self.elements) + 1
+        if without_jump in self.elements:
+            return without_jump
+        oldest: int = next(iter(self.elements))
+        return oldest
 
     def __iter__(self) -> Iterator[E]:
         """Iterates over the events in the state, oldest first."""
@@ -83,19 +91,21 @@ class Events(Generic[E]):
     def after(self, position: int | None) -> tuple[int, list[Any]] | None:
         """Returns ``(start, events)``: the next events after a position, and the position before the first of them.
 
-        ``start`` exceeds ``position`` if older events were dropped. Returns None if there is no later event yet. If
-        ``position`` is None, returns the current position and no events.
+        ``start`` exceeds ``position`` if the next events were dropped, or lost in a restore. Returns None if there is
+        no later event yet. If ``position`` is None, returns the current position and no events.
         """
         last = self.position
         if position is None:
             return last, []
         if position >= last:
             return None
-        start = max(position, last - len(self.elements))
+        start = position
+        if position + 1 not in self.elements:
+            start = next((each - 1 for each in self.elements if each > position), last)
         events: list[Any] = []
         shape: Any = self.elements.value_shape
         size = 0
-        while start + len(events) < last and len(events) < BATCH_MAX and size < BATCH_BYTES:
+        while start + len(events) + 1 in self.elements and len(events) < BATCH_MAX and size < BATCH_BYTES:
             events.append(self.elements[start + len(events) + 1])
             size += len(shape.parts(self.elements.content[start + len(events)])[0])
         return start, events

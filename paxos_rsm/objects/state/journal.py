@@ -102,7 +102,14 @@ class Journal:
     __slots__ = (  # every command reads them, and slots are faster
         *("changes", "unsettled", "notes", "nested", "loans", "saved", "stored_collections", "armed"),
         *("is_locked", "is_used_locally", "is_strict", "edition", "all_are_newest", "sizes", "deletes"),
-        *("definition", "copies", "lent_fields", "checks_constraints", "has_unclear_operator"),
+        *(
+            "definition",
+            "copies",
+            "lent_fields",
+            "checks_constraints",
+            "has_unclear_operator",
+            "events_resume_at",
+        ),
         *("at", "time_ms", "has_read_time", "checksum", "_random", "_random_before", "_views", "view_count"),
     )
 
@@ -130,6 +137,8 @@ class Journal:
         """Whether all servers can execute what this version of paxos_rsm has added."""
         self.time_ms = 0
         """Milliseconds since 1970, as the log says."""
+        self.events_resume_at = 0
+        """The position after which events continue since the last restore or rescue. Lost events had lower ones."""
         self.has_read_time = False
         """Whether a query has read ``time_ms`` since the server last asked."""
         self.armed: list[int] = []

@@ -134,6 +134,7 @@ class MultiVersionStore:
         "_views",
         "compacted_revision",
         "counts",
+        "events_must_jump",
         "free_bytes",
         "gaps",
         "leases",
@@ -156,6 +157,8 @@ class MultiVersionStore:
         self.gaps = RevisionGaps()
         self.must_jump = False
         """Whether the store comes from another cluster, and has not yet skipped that cluster's revisions."""
+        self.events_must_jump = False
+        """Whether the events of its objects jump with it. Those in a restore of release 0.13.0 did not."""
         self.leases = Leases()
         self.counts = OperationCounts()
         self._newest: dict[bytes, Record] = _Records()
@@ -198,7 +201,7 @@ class MultiVersionStore:
         resumed = revision_after_jump(self.revision, time_ms)
         self.gaps.add(self.revision, resumed)
         self.revision = resumed
-        self.must_jump = False
+        self.must_jump = self.events_must_jump = False
 
     def put(self, command: Put, revision: int = 0) -> KvPutResult | KvError:
         """Writes a new version of a key. ``revision`` is that of its transaction, or 0 to take the next one."""

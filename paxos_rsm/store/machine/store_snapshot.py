@@ -28,6 +28,8 @@ MAGIC_4 = b"paxos_rsm key-value 4\n"
 MAGIC_5 = b"paxos_rsm key-value 5\n"
 MAGIC_6 = b"paxos_rsm key-value 6\n"
 MUST_JUMP = b"paxos_rsm key-value +\n"
+EVENTS_MUST_JUMP = b"paxos_rsm key-value *\n"
+"""Replaces MUST_JUMP if the events of objects jump too. Release 0.13.0, whose events would not, refuses it."""
 MAGIC_OBJECTS = b"\0objects\n"
 """Begins a snapshot that also has replicated objects (``with_objects.py``)."""
 PART_LENGTH = Struct(">I")
@@ -74,7 +76,7 @@ class Restored(NamedTuple):
     alarms: frozenset[tuple[int, int]] = frozenset()
     """The alarms that people have set."""
 
-    def bumped(self, by: int | None) -> "Restored":
+    def bumped(self, by: int | None, *, has_objects: bool = False) -> "Restored":
         """Returns the content for a new cluster, which must not reuse the revisions that the old one has lost.
 
         With None, the store will jump over them. With a number, its revision is raised by exactly that much and
@@ -83,6 +85,7 @@ class Restored(NamedTuple):
         store = self.store
         if by is None:
             store.must_jump = True
+            store.events_must_jump = has_objects
             return self
         if by == 0:
             return self
@@ -91,7 +94,7 @@ class Restored(NamedTuple):
                 f"the revision {store.revision} cannot be raised by {by}: give at least 1, and at most what keeps it "
                 f"below {REVISION_MAX}"
             )
-        store.must_jump = False
+        store.must_jump = store.events_must_jump = False
         store.revision += by
         store.compact(Compact(store.revision))
         return self._replace(uncounted=0)  # the compaction has left no records for the running hash to count
@@ -107,7 +110,7 @@ def slices_of(content: Restored) -> Slices:
         magic = MAGIC_5 if store.rules is None else MAGIC_6
         packed = (packed_alarms(alarms) or ALARM_COUNT.pack(0)) + HAS_ACCESS.pack(bool(packed)) + packed
     if store.must_jump:
-        magic = MUST_JUMP + magic
+        magic = (EVENTS_MUST_JUMP if store.events_must_jump else MUST_JUMP) + magic
     more = MORE.pack(store.quota_bytes, uncounted, checksum) + packed_rules(store) + packed
     return Slices(sealed(_pieces(magic, view, leases.view(), leases.armings, more)), view.close)
 
@@ -160,7 +163,8 @@ def read(reader: SliceReader, replaced: MultiVersionStore | None = None) -> Rest
     The result shares equal records with the store that it will replace, so that they are not in memory twice.
     """
     magic = reader.read(len(MAGIC))
-    must_jump = magic == MUST_JUMP
+    events_must_jump = magic == EVENTS_MUST_JUMP
+    must_jump = events_must_jump or magic == MUST_JUMP
     if must_jump:
         magic = reader.read(len(MAGIC))
     if magic not in (MAGIC, MAGIC_2, MAGIC_4, MAGIC_5, MAGIC_6):
@@ -190,7 +194,7 @@ def read(reader: SliceReader, replaced: MultiVersionStore | None = None) -> Rest
         raise reader.damaged(str(error)) from error
     if uncounted > store.change_count:
         raise reader.damaged(f"it has {store.change_count} changes, but {uncounted} are marked as uncounted")
-    store.must_jump = must_jump
+    store.must_jump, store.events_must_jump = must_jump, events_must_jump
     store.set_quota(quota_bytes)
     if rules is not None:
         store.rules, store.reserve_left = SetRules(*rules[:-1]), rules[-1]

@@ -111,11 +111,11 @@ def test_a_call_that_ran_out_of_time_is_not_run_again_at_once(hurried, tmp_path)
         assert marker.exists() == has_run
 
 
-def test_a_timer_that_crashes_is_removed_and_logged(limited):
+def test_a_timer_that_crashes_is_logged_and_stays_pending(limited):
     risky = risky_in(limited)
-    risky.misbehave_later("exit")
-    eventually(lambda: risky.sizes()[1] == 0, "end of the timer")  # the number of timers
+    timer = risky.misbehave_later("exit")
     eventually(lambda: "a timer failed: Risky.misbehave" in "".join(limited.logs().values()), "message")
+    assert risky.call_off(timer)
     assert risky.get("lost") == 0
 
 

@@ -101,6 +101,40 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
         assert lock.acquire() > token
 
 
+@pytest.mark.parametrize("name", ["seats", "halls/a"])
+def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path, name):
+    def send(*names):
+        with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
+            seats = kv.object(Seats, name)
+            with seats.watch(Seats.news) as news:
+                for each in names:
+                    seats.call(Seats.take, each)
+                    assert news.next(TIMEOUT_S) == each
+                return news.position
+
+    def read(after, count):
+        with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
+            seats = kv.object(Seats, name)
+            with seats.watch(Seats.news, after=after) as news:
+                return [news.next(TIMEOUT_S) for _ in range(count)]
+
+    cluster = new_cluster(1, objects={"seats": Seats, "halls/": Seats})
+    cluster.start()
+    send("a", "b")
+    backup = saved(cluster, tmp_path / "backup.db")
+    position = send("lost")
+    for _ in range(2):  # the second restore loses the events of the first
+        replace(cluster, backup)
+        last = send("x", "y", "z")
+        cluster["n1"].terminate(TIMEOUT_S)
+        cluster.start()
+        with pytest.raises(EventsLost, match="restore") as lost:
+            read(position, 1)
+        assert read(lost.value.position, 3) == ["x", "y", "z"]
+        assert read(0, 2) == ["a", "b"]
+        position = last - 2
+
+
 @pytest.mark.parametrize("uses", ["calls", "view and lock"])
 def test_a_wiped_cluster_with_the_same_id_is_refused_until_it_is_restored(
     new_cluster, caplog, tmp_path, uses

@@ -397,13 +397,13 @@ def desk(request):
     return DeskCaller(*request.param)
 
 
-def test_timers_are_armed_and_removed_by_effects_also_if_they_fail(desk):
+def test_effects_arm_and_remove_timers_and_keep_one_that_fails(desk):
     timers = [desk("remind", why) for why in ("a", "", "b", "c")]  # the timer with "" raises
     assert [each.timer for each in desk.check.timeouts] == timers
     for timeout in desk.check.timeouts * 2:  # the duplicates have no effect
         desk.check.run(timeout, AT)
     assert desk("rings") == ["b", "c"]
-    assert not any(map(desk.machine.is_armed, timers))
+    assert list(filter(desk.machine.is_armed, timers)) == [timers[1]]
 
 
 def test_a_timer_for_a_point_in_time_fires_only_after_the_clock_entry_is_applied(desk):

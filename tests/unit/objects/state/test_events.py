@@ -4,6 +4,7 @@ import pytest
 
 from paxos_rsm.objects import Events, Replicated
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.json_state import state_from_json, state_to_json
 from tests.support.raised import raised
 from tests.unit.objects.auction import Auction, Bid, TooLow
 
@@ -19,6 +20,26 @@ def test_the_last_events_are_kept_with_their_positions():
     )
     assert auction.bids.after(4) == (4, [Bid("anna", 5)])
     assert auction.bids.after(5) is None
+
+
+def test_positions_jump_after_a_restore_and_the_earlier_events_stay():
+    auction = Auction()
+    for amount in (1, 2):
+        auction.bid("anna", amount)
+    resumed = vars(auction)["_journal"].events_resume_at = 2 * 10**15
+    assert auction.bids.after(None) == auction.bids.after(2) == auction.bids.after(3) == (resumed, [])
+    assert auction.bids.after(resumed) is None
+
+    assert [auction.bid("anna", amount) for amount in (3, 4)] == [resumed + 1, resumed + 2]
+    assert auction.bids.after(0) == (1, [Bid("anna", 2)])
+    assert auction.bids.after(3) == (resumed, [Bid("anna", 3), Bid("anna", 4)])
+    definition = definition_of(Auction)
+    loaded = state_from_json(definition, state_to_json(definition, auction))
+    assert list(loaded["bids"]) == [2, resumed + 1, resumed + 2]
+
+    for amount in (5, 6):
+        auction.bid("anna", amount)
+    assert [bid.amount for bid in auction.bids] == [4, 5, 6]
 
 
 def test_large_events_come_in_several_answers():
