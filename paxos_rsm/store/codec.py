@@ -67,8 +67,8 @@ OPTIONS_BYTES_MAX = 48
 SHARED_VALUE_BYTES = 16 * 1024
 """A larger value is not copied into a large response. The store's own bytes are one of its parts."""
 
-UNDECODABLE = b"\xff"
-"""Stands for a damaged command in the log. It ends inside a tag, so every build refuses it."""
+INVALID_TAG = b"\x07"
+"""Replaces the first byte of a damaged command. No build of protobuf accepts field 0 or wire type 7."""
 
 _new: Callable[..., Any] = tuple.__new__
 
@@ -236,14 +236,14 @@ def portable_command(data: bytes) -> bytes:
     """Returns a client's KvCommand in a form that every build of protobuf decodes as this one does.
 
     Builds disagree on damaged input, such as an oversized tag or a stray group. So the server that receives a command
-    decides what it means, and the log gets only bytes that an encoder has written.
+    decides what it means, and the log gets either bytes that an encoder has written, or an invalid tag.
     """
     try:
         message = pb.KvCommand.FromString(data)
     except DECODE_ERRORS:
-        return UNDECODABLE
+        return INVALID_TAG + data[1:]
     message.DiscardUnknownFields()
-    return message.SerializeToString() or UNDECODABLE
+    return message.SerializeToString() or INVALID_TAG + data[1:]
 
 
 def request_from_pb(message: Request, txn_ops_max: int = TXN_OPS_MAX) -> Command:

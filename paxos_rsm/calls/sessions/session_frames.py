@@ -91,12 +91,6 @@ class SessionFrames:
         is_admitted, self._is_admitted = self._is_admitted, False
         message = parse(pb.Frame, frame)
         first_seq = message.first_seq
-        if self._portable is not None:
-            received = message.commands[:]
-            commands = list(map(self._portable, received))
-            if commands != received:
-                message.commands[:] = commands
-                frame = message.SerializeToString()
         if caller is not None:
             frame += caller_field(caller)
         try:
@@ -112,6 +106,9 @@ class SessionFrames:
                 intake.line.join(self, len(frame))
                 intake.on_waiting()
                 return None
+            if self._make_portable(message):
+                frame = message.SerializeToString() + (b"" if caller is None else caller_field(caller))
+                _validate_frame(message, session, len(frame), intake.frame_bytes_max)  # it may have grown
             handle.submit(frame, first_seq, count)
         except PaxosRsmError as error:
             if not first_seq:
@@ -133,6 +130,17 @@ class SessionFrames:
             traceparents = submit.traceparents[:count]
             self._traceparents[first_seq] = [trace for trace in traceparents if len(trace) <= TRACEPARENT_MAX]
         return None
+
+    def _make_portable(self, frame: pb.Frame) -> bool:
+        """Rewrites the commands that members could decode differently. Returns whether there were any."""
+        if self._portable is None:
+            return False
+        received = frame.commands[:]
+        commands = list(map(self._portable, received))
+        if commands == received:
+            return False
+        frame.commands[:] = commands
+        return True
 
     def admit(self) -> None:
         self._is_admitted = True
