@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from paxos_rsm import AsyncClient, ClientError
 from paxos_rsm.machines.base import SimpleTimedMachine
+from tests.integration.waiting import until_voter
 
 ERRORS_S = 0.7, 3, 60, 86_400
 TOLERANCE_MS = 1_100
@@ -53,6 +54,14 @@ async def hold(client, name):
     assert 1000 * time.time() >= called_ms + HOLD_MS - TOLERANCE_MS, "a deadline ended early"
 
 
+async def hold_until(world, end_s, endpoint):
+    async with AsyncClient([endpoint], timeout_s=20) as client:
+        while world.now < end_s:
+            with suppress(ClientError):
+                await hold(client, endpoint.encode())
+            await asyncio.sleep(PAUSE_S)
+
+
 async def wrong_clock(world, work_s):
     """One wrong clock neither moves the logged time nor ends a deadline more than about a second early.
 
@@ -61,15 +70,7 @@ async def wrong_clock(world, work_s):
     """
     cluster = await world.cluster(world.random.choice([3, 3, 4, 5]), Holds)
     wrong = world.random.choice(list(cluster))
-
-    async def hold_during_faults(endpoint):
-        async with AsyncClient([endpoint], timeout_s=20) as client:
-            while world.now < work_s:
-                with suppress(ClientError):
-                    await hold(client, endpoint.encode())
-                await asyncio.sleep(PAUSE_S)
-
-    programs = [world.process(hold_during_faults, each) for each in cluster.endpoints]
+    programs = [world.process(hold_until, world, work_s, each) for each in cluster.endpoints]
     while world.now < work_s:
         wrong.machine.wall_offset_s = world.random.choice(ERRORS_S)
         await world.sleep(world.random.uniform(0, 5))
@@ -84,3 +85,42 @@ async def wrong_clock(world, work_s):
         await hold(client, b"slow")
         world.random.choice([each for each in cluster if each is not wrong]).kill()
         await hold(client, b"slow while a voter is down")
+
+
+async def replaced_clock(world, work_s):
+    """One clock is fast while a member of three is replaced, or while a cluster grows from one.
+
+    It is that of the new member, or of one of two remaining voters. Afterwards, one of two voters sets its clock back.
+    """
+    draw = world.random
+    cluster = await world.cluster(draw.choice([1, 3, 3]), Holds)
+    async with AsyncClient(cluster.endpoints[:1], timeout_s=200) as admin:
+        wrong = None
+        if len(cluster) == 3:
+            wrong = draw.choice([None, cluster["n1"], cluster["n2"]])
+            cluster["n3"].kill()
+            await cluster.remove(admin, "n3")
+        end_s = world.now + work_s
+        programs = [world.process(hold_until, world, end_s, each) for each in cluster.endpoints]
+        if wrong is not None:
+            wrong.machine.wall_offset_s = draw.choice(ERRORS_S)
+        await world.sleep(draw.uniform(0, work_s / 3))
+        added = await cluster.add(admin)
+        if wrong is None:
+            wrong = added
+            wrong.machine.wall_offset_s = draw.choice(ERRORS_S)
+        programs.append(world.process(hold_until, world, end_s, cluster.endpoints[-1]))
+        await asyncio.gather(*programs)
+
+        await world.heal()
+        wrong.machine.wall_offset_s = 0
+        await cluster.wait_for_leader()
+        await until_voter(admin, added.name)
+        await world.sleep(15)  # for all members to reconnect, or the removal is refused
+        if len(cluster) == 3:
+            await cluster.remove(admin, "n2")
+        await cluster.wait_for_leader()
+        await world.sleep(SETTLE_S)
+        added.machine.wall_offset_s = -draw.choice(ERRORS_S)
+        await world.sleep(15)
+        await hold(admin, b"the other clock is set back")

@@ -403,8 +403,13 @@ class ReplicaLoop:
         if effects.snapshot_tasks:
             self.snapshots.perform(effects.snapshot_tasks)
 
+    @property
+    def _exchanges_clocks(self) -> bool:
+        """Whether a time of day in the log has an effect: in notices, or in the jump of a restored store."""
+        return bool(self._notices.versions or self.directory.identity.restored_from)
+
     def _send(self, envelopes: list[Envelope]) -> None:
-        if self._notices.versions:
+        if self._exchanges_clocks:
             self._voter_clocks.stamp(envelopes)
         self.network.send(envelopes)
 
@@ -521,7 +526,7 @@ class ReplicaLoop:
 
     def _receive(self, sender: NodeId, messages: Sequence[Message]) -> bool:
         """Handles a peer's messages, and sends the immediate replies. Returns whether a turn must follow."""
-        if self._notices.versions:
+        if self._exchanges_clocks:
             self._voter_clocks.receive(sender, messages)
         return self._answer(self.replica.receive(sender, messages))
 

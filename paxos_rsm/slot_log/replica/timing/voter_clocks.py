@@ -8,8 +8,6 @@ from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.slot_log.replica.surroundings import Clock
 
-VOTERS_MIN = 3
-"""Number of voters from which a wrong clock can be outvoted."""
 TOLERANCE_MS = 1_000
 """Maximum milliseconds between two clocks that agree."""
 SET_BACK_MS = 2_000
@@ -50,18 +48,32 @@ class VoterClocks:
                 self._set_back_at_ms.pop(removed, None)
         now_ms, offset_ms = self._clock.read_us() // 1000, self._offsets_ms.get(peer)
         seems_set_back = offset_ms is not None and day_ms < now_ms + offset_ms - TOLERANCE_MS
+        if seems_set_back and self._is_confirmed_in_pair(peer, now_ms):
+            return
         if not seems_set_back or now_ms - self._set_back_at_ms.setdefault(peer, now_ms) >= SET_BACK_MS:
             self._offsets_ms[peer] = day_ms - now_ms if day_ms else None
             self._set_back_at_ms.pop(peer, None)
+
+    def _is_confirmed_in_pair(self, peer: NodeId, now_ms: int) -> bool:
+        """Whether the local clock agrees with what the only other voter's clock has said so far.
+
+        No third voter can outvote that clock when it is set back, so its earlier time does.
+        """
+        configuration, offset_ms = self._node.configuration, self._offsets_ms[peer]
+        if configuration is None or offset_ms is None or configuration.nodes != {self._node.me, peer}:
+            return False
+        return abs(self._clock.day_ms() - now_ms - offset_ms) <= TOLERANCE_MS
 
     def day_ms(self) -> int:
         """Returns the milliseconds since 1970, or 0 until another voter's first heartbeat can check the local clock.
 
         Of two middle clocks the earlier one counts, because a logged time cannot be taken back. The local clock is
-        preferred if it agrees, because the others are as old as a message.
+        preferred if it agrees, because the others are as old as a message. Only a sole voter's clock is not checked.
         """
         own_ms, configuration = self._clock.day_ms(), self._node.configuration
-        if configuration is None or len(configuration.nodes) < VOTERS_MIN:
+        if configuration is None:
+            return 0
+        if configuration.nodes == {self._node.me}:
             return own_ms
         offsets_ms = [offset for peer, offset in self._offsets_ms.items() if peer in configuration.nodes]
         if not offsets_ms:

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm import Compacted
 from paxos_rsm.store.machine.types import Compact, Put
-from tests.stage import settle, staged
+from tests.stage import settle, staged, staged_cluster
 from tests.unit.server.etcd.watch.watched_store import Store, settled
 
 NOW_MS = 1_800_000_000_000
@@ -67,6 +67,21 @@ async def test_a_linearizable_read_waits_for_the_jump_which_the_next_session_cau
     async with stage.client() as kv:
         written = await kv.put("k")
     assert written.revision - 1 == (await reading).header.revision > 10**15
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [2, 3])
+async def test_one_fast_clock_does_not_move_the_jump_of_a_restored_store(simulated_loop, size):
+    async with staged_cluster(size) as stages:
+        right_s = stages[0].host.wall(simulated_loop.now)
+        stages[0].host.wall_offset_s += 3 * 365 * 86_400
+        for each in stages:
+            each.loop.directory.change_identity(restored_from="a backup")
+        await asyncio.sleep(2)  # for heartbeats
+        for each in stages:
+            each.machine.bump_revision(None)
+        async with stages[0].client() as kv:
+            assert (await kv.put("k")).revision / 1e6 == pytest.approx(right_s, abs=60)
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])

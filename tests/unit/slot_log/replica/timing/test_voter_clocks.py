@@ -19,7 +19,7 @@ HEARTBEAT = Heartbeat(NO_BALLOT, False, False, 0, 0, frozenset(), NO_BALLOT)
 class Observer:
     def __init__(self, voters, own_ms=0):
         self.passed_ms, self.own_ms = 0, own_ms
-        self.node = SimpleNamespace(configuration=members(voters))
+        self.node = SimpleNamespace(configuration=members(voters), me=1)
         self.clocks = VoterClocks(self.node, self)
 
     def read_us(self):
@@ -47,7 +47,10 @@ class Observer:
         pytest.param(3, TOLERANCE_MS, [0, 0], TOLERANCE_MS, id="own clock agrees"),
         pytest.param(3, TOLERANCE_MS + 1, [0, 0], 0, id="own clock just disagrees"),
         pytest.param(3, DAY, [0], 0, id="the earlier of two known clocks"),
-        pytest.param(2, 0, [-DAY], 0, id="two voters"),
+        pytest.param(2, DAY, [0], 0, id="own clock is the fast one of two"),
+        pytest.param(2, 0, [DAY], 0, id="the other of two is fast"),
+        pytest.param(2, 0, [-DAY], -DAY, id="the other of two has always been slow"),
+        pytest.param(1, 0, [-DAY], 0, id="a sole voter ignores a learner"),
         pytest.param(3, 0, [0, DAY, DAY, DAY], 0, id="learners do not count"),
         pytest.param(3, DAY, [None, None], DAY, id="only old releases"),
         pytest.param(3, DAY, [None, 0], 0, id="one old release"),
@@ -61,8 +64,37 @@ def test_the_lower_median_counts_also_long_after_the_last_heartbeat(voters, own_
     assert observer.error_ms == expected_ms
 
 
-def test_a_clock_is_not_used_before_the_first_heartbeat():
-    assert Observer(3, DAY).clocks.day_ms() == 0
+@pytest.mark.parametrize("voters", [2, 3])
+def test_a_clock_is_not_used_before_the_first_heartbeat(voters):
+    observer = Observer(voters, DAY)
+    assert observer.clocks.day_ms() == 0
+    observer.node.configuration = None
+    assert observer.clocks.day_ms() == 0
+
+
+def test_the_learner_of_a_sole_voter_does_not_trust_its_own_clock():
+    observer = Observer(1, DAY)
+    observer.node.me = 2
+    observer.clocks.receive(1, [replace(HEARTBEAT, day_ms=EPOCH_MS)])
+    assert observer.error_ms == 0
+
+
+@pytest.mark.parametrize(
+    ("own_ms", "peer_before_ms", "peer_ms"),
+    [
+        pytest.param(0, 0, -DAY, id="the other goes wrong"),
+        pytest.param(0, DAY, 0, id="the other is corrected"),
+        pytest.param(0, 2 * DAY, DAY, id="the other stays fast"),
+        pytest.param(2 * DAY, DAY, 0, id="own clock is no witness"),
+    ],
+)
+def test_one_of_two_voters_sets_its_clock_back(own_ms, peer_before_ms, peer_ms):
+    observer = Observer(2, own_ms)
+    observer.hear(peer_before_ms)
+    for _ in range(3):
+        observer.passed_ms += SET_BACK_MS
+        observer.hear(peer_ms)
+    assert observer.error_ms == 0
 
 
 def test_late_heartbeats_are_ignored_but_clocks_that_stay_back_count():
