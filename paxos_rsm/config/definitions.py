@@ -392,7 +392,9 @@ class ServerConfig:
     client_cert_allowed_hostname: tuple[str, ...] = tls_setting(
         (), check_hosts, "host names, one of which a client's certificate must contain; default: any"
     )
-    client_crl_file: str = tls_file("certificate revocation list (CRL) for clients")
+    client_crl_file: str = tls_file(
+        "certificate revocation list (CRL) for clients, and for callers of the service port"
+    )
     auto_tls: bool = tls_switch(
         "encrypt client connections with a self-signed certificate generated at startup, without authentication"
     )
@@ -588,7 +590,7 @@ class ServerConfig:
             "peer-", self.listen_peer_urls, self.peer_cert_file, self.peer_key_file, self.peer_auto_tls
         )
         _check_certificate("peer-client-", (), self.peer_client_cert_file, self.peer_client_key_file, False)
-        of_clients = ("client_cert_auth", "client_cert_allowed_hostname", "client_crl_file")
+        of_clients = ("client_cert_auth", "client_cert_allowed_hostname")
         of_peers = (
             "peer_client_cert_auth",
             "peer_cert_allowed_cn",
@@ -597,6 +599,7 @@ class ServerConfig:
         )
         for prefix, ca_file, names in (
             ("", self.trusted_ca_file, of_clients),
+            ("", self.trusted_ca_file or self.service_trusted_ca_file, ("client_crl_file",)),
             ("peer-", self.peer_trusted_ca_file, of_peers),
         ):
             for name in names:

@@ -123,18 +123,16 @@ def _certificates_to_watch(config: ServerConfig) -> list[_WatchedCertificate]:
 async def watch_revocation_lists(config: ServerConfig, ends: dict[str, float]) -> None:
     """Logs each problem of the lists of revoked certificates once. ``ends`` gets the expiry time of each file."""
     sides = (
-        (config.client_crl_file, config.trusted_ca_file),
-        (config.peer_crl_file, config.peer_trusted_ca_file),
+        (config.client_crl_file, (config.trusted_ca_file, config.service_trusted_ca_file)),
+        (config.peer_crl_file, (config.peer_trusted_ca_file,)),
     )
-    watched = {(file, ca_file) for file, ca_file in sides if file}
+    watched = {(file, tuple(filter(None, ca_files))) for file, ca_files in sides if file}
     logged: set[str] = set()
     while watched:
         problems: set[str] = set()
-        for file, ca_file in watched:
+        for file, ca_files in watched:
             try:
-                end, unknown = await asyncio.to_thread(
-                    _examine_lists, expanded_path(file), expanded_path(ca_file)
-                )
+                end, unknown = await asyncio.to_thread(_examine_lists, file, ca_files)
             except ImportError:  # OpenSSL judges the lists, and refused connections are logged
                 return
             except (ConfigError, OSError, ValueError):  # the next handshake logs it, and uses the old files
@@ -148,8 +146,8 @@ async def watch_revocation_lists(config: ServerConfig, ends: dict[str, float]) -
                         f"the revocation list {file} expired on {end:%Y-%m-%d}. It still counts: replace it"
                     )
             problems.update(
-                f"no CA in {ca_file} has signed the revocation list of {issuer} in {file}. The list revokes "
-                "nothing, unless it is that of an intermediate CA"
+                f"no CA in {' or '.join(ca_files)} has signed the revocation list of {issuer} in {file}. The list "
+                "revokes nothing, unless it is that of an intermediate CA"
                 for issuer in unknown
             )
         for warning in sorted(problems - logged):
@@ -158,7 +156,8 @@ async def watch_revocation_lists(config: ServerConfig, ends: dict[str, float]) -
         await asyncio.sleep(POLL_S)
 
 
-def _examine_lists(file: str, ca_file: str) -> tuple[datetime | None, list[str]]:
+def _examine_lists(file: str, ca_files: tuple[str, ...]) -> tuple[datetime | None, list[str]]:
     """Returns when the lists in a file expire, and their issuers that are not trusted."""
-    lists = revocation_lists(file)
-    return lists.end(), lists.unknown_issuers(Path(ca_file).read_bytes())
+    lists = revocation_lists(expanded_path(file))
+    authorities = b"\n".join(Path(expanded_path(each)).read_bytes() for each in ca_files)
+    return lists.end(), lists.unknown_issuers(authorities)

@@ -38,7 +38,7 @@ def client_tls(config: ServerConfig) -> tuple[PortTls | None, PortTls | None]:
             return ""
         return "the certificate has no host of --client-cert-allowed-hostname"
 
-    files = _client_side_files(config, "client", config.trusted_ca_file, config.client_crl_file)
+    files = _client_side_files(config, "client", config.trusted_ca_file)
     advice = NOT_CALLERS if config.listen_service_urls else ""
     refused = partial(_log_refusal, RepeatLog(log), "client", advice)
     port = PortTls(files.for_server(), refusal=refusal, on_refused=refused)
@@ -51,7 +51,7 @@ def service_tls(config: ServerConfig) -> PortTls | None:
     """Returns how callers are accepted at the service port. Raises ConfigError if they could use another port too."""
     if not any(map(is_secure, config.listen_service_urls)):
         return None
-    files = _client_side_files(config, "service", config.service_trusted_ca_file, crl_file="")
+    files = _client_side_files(config, "service", config.service_trusted_ca_file)
     context: Any = files.for_server()
     own = context.newest()
     others = _cas_in(config.trusted_ca_file, config.peer_trusted_ca_file)
@@ -119,8 +119,9 @@ def client_side_urls(config: ServerConfig) -> tuple[str, ...]:
     return config.listen_client_urls + config.listen_http_urls + config.listen_metrics_urls
 
 
-def _client_side_files(config: ServerConfig, port: str, ca_file: str, crl_file: str) -> Tls:
-    """Returns the files of the ``client`` or the ``service`` port. Both present --cert-file."""
+def _client_side_files(config: ServerConfig, port: str, ca_file: str) -> Tls:
+    """Returns the files of the ``client`` or the ``service`` port. They share --cert-file and --client-crl-file."""
+    crl_file = config.client_crl_file if ca_file else ""  # without a CA, the port asks for no certificate
     files = _files(
         config, ca_file=ca_file, cert_file=config.cert_file, key_file=config.key_file, crl_file=crl_file
     )

@@ -1,6 +1,7 @@
 """What a caller can and cannot do at the service port of a server with TLS."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from itertools import product
 
@@ -14,6 +15,7 @@ from google.rpc.error_details_pb2 import BadRequest
 from paxos_rsm import Server
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.grpcio import caller_of
+from paxos_rsm.net.builtin import revocation_watch
 from paxos_rsm.net.builtin.codes import RpcError
 from paxos_rsm.server.etcd.gateway.gateway_calls import routes
 from paxos_rsm.server.etcd.gateway.gateway_http import PREFIXES
@@ -168,6 +170,50 @@ async def test_both_ports_share_the_limits_the_memory_and_the_metrics(doors, ser
     assert (service.limits, service.calls.budget) == (client.limits, client.calls.budget)
     await doors.call(doors.service, "ann")
     assert client.calls.methods[ADD].started == 1
+
+
+@pytest.mark.parametrize("has_administrators", [True, False])
+async def test_a_revoked_caller_loses_its_connections_and_gets_no_new_ones(
+    doors, monkeypatch, caplog, has_administrators
+):
+    async def is_served(name, http2):
+        async with httpx.AsyncClient(
+            verify=doors.tls(name), http2=http2, trust_env=False, timeout=None
+        ) as client:
+            try:
+                return (await client.post(url, json={})).status_code == 200
+            except (httpx.TransportError, OSError):
+                return False
+
+    monkeypatch.setattr(revocation_watch, "CHECK_S", 0.01)
+    config = replace(doors.config, client_crl_file=str(doors.callers.revoke()))
+    if not has_administrators:
+        config = replace(config, trusted_ca_file="")
+    url, (host, port) = f"https://{doors.service}{ADD}", doors.service.split(":")
+    async with Server(config, Till()), doors.channel(doors.service, "ann") as channel:
+        await channel.unary(ADD, b"")
+        waiting = asyncio.ensure_future(channel.unary(GET, b"\x08\x7f"))
+        await channel.unary(ADD, b"")
+        http = doors.tls("ann")
+        http.set_alpn_protocols(["http/1.1"])
+        reader, writer = await asyncio.open_connection(host, port, ssl=http)
+        writer.write(f"POST {ADD} HTTP/1.1\r\nHost: {host}\r\n".encode())
+        writer.write(b"Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{}")
+        assert b" 200 " in await reader.readline()
+
+        doors.callers.revoke(doors.callers.client("ann"))
+        with pytest.raises(RpcError, match="UNAVAILABLE"):
+            await waiting
+        with suppress(OSError):
+            await reader.read()  # until the server closes the connection
+        writer.close()
+        assert await doors.call(doors.service, "ann") == "UNAVAILABLE"
+        for http2 in (False, True):
+            assert await is_served("bob", http2)
+            assert not await is_served("ann", http2)
+        async with doors.channel(doors.client, "root") as administrator:
+            await administrator.unary(ADD, b"")
+    assert "revokes nothing" not in caplog.text
 
 
 async def test_a_stop_ends_a_waiting_call_there(doors):
