@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from examples.counter import Counter
+from tests.stage import until
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown
 
 
@@ -71,3 +72,14 @@ def test_backup_says_that_load_was_not_tested(start, tmp_path):
     start(1, make_machine=Counter)
     assert "`load` was not tested" in run("backup", "--to", str(tmp_path)).stdout
     assert shown("backup", "--to", str(tmp_path))["load_tested"] is False
+
+
+@pytest.mark.slow
+def test_a_survivor_refuses_and_names_the_rescue(start, tmp_path):
+    survivor, lost = start(2, make_machine=Counter)
+    asyncio.run(lost.server.stop())
+    asyncio.run(until(lambda: survivor.node.leader is None))
+    result = run(*save([survivor], tmp_path))
+    assert result.exit_code == 1
+    assert "--force-new-cluster" in result.stderr
+    assert not (tmp_path / "b").exists()
