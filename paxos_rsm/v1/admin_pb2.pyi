@@ -993,6 +993,7 @@ class ServerOverview(_message.Message):
     LEADER_LOSSES_FIELD_NUMBER: _builtins.int
     DIFFERING_PARTS_FIELD_NUMBER: _builtins.int
     PENDING_CALLS_FIELD_NUMBER: _builtins.int
+    LOGGED_TIME_MS_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -1075,6 +1076,8 @@ class ServerOverview(_message.Message):
     """for how long its last snapshot or backup blocked it; 0: less than half the election timeout"""
     leader_losses: _builtins.int
     """how often it has lost its leader and found it again in the last minute, without an election"""
+    logged_time_ms: _builtins.int
+    """the time that it would log now; 0: an earlier release, or a machine without a time"""
     @_builtins.property
     def status(self) -> Global___StatusResponse: ...
     @_builtins.property
@@ -1121,7 +1124,7 @@ class ServerOverview(_message.Message):
 
     @_builtins.property
     def differing_parts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the first parts of its program that differ on a peer of the same code_version"""
+        """the first parts of its program that differ on a peer, without a gate"""
 
     @_builtins.property
     def pending_calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCallsOverview]:
@@ -1189,10 +1192,11 @@ class ServerOverview(_message.Message):
         leader_losses: _builtins.int = ...,
         differing_parts: _abc.Iterable[_builtins.str] | None = ...,
         pending_calls: _abc.Iterable[Global___PendingCallsOverview] | None = ...,
+        logged_time_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "backup_due_at_ms", b"backup_due_at_ms", "backup_is_unloadable", b"backup_is_unloadable", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "differing_parts", b"differing_parts", "discardable_bytes", b"discardable_bytes", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "election_timeout_ms", b"election_timeout_ms", "error", b"error", "executor_restarts", b"executor_restarts", "file_lost_at_ms", b"file_lost_at_ms", "history_limit", b"history_limit", "idempotency_usage", b"idempotency_usage", "keys", b"keys", "leader_changes", b"leader_changes", "leader_losses", b"leader_losses", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "memory_limit_bytes", b"memory_limit_bytes", "methods", b"methods", "object_forms", b"object_forms", "object_memory_bytes", b"object_memory_bytes", "objects_bytes", b"objects_bytes", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "pending_calls", b"pending_calls", "quarantined_objects", b"quarantined_objects", "quota_backend_bytes", b"quota_backend_bytes", "quota_bytes", b"quota_bytes", "read_lease_ms", b"read_lease_ms", "refused", b"refused", "repair_error", b"repair_error", "request_timeout_ms", b"request_timeout_ms", "retention", b"retention", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_dump_ms", b"slow_dump_ms", "slow_requests", b"slow_requests", "snapshot_error", b"snapshot_error", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "timer_failures", b"timer_failures", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "backup_due_at_ms", b"backup_due_at_ms", "backup_is_unloadable", b"backup_is_unloadable", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "differing_parts", b"differing_parts", "discardable_bytes", b"discardable_bytes", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "election_timeout_ms", b"election_timeout_ms", "error", b"error", "executor_restarts", b"executor_restarts", "file_lost_at_ms", b"file_lost_at_ms", "history_limit", b"history_limit", "idempotency_usage", b"idempotency_usage", "keys", b"keys", "leader_changes", b"leader_changes", "leader_losses", b"leader_losses", "lease_clients", b"lease_clients", "leases", b"leases", "logged_time_ms", b"logged_time_ms", "lost_file", b"lost_file", "memory_limit_bytes", b"memory_limit_bytes", "methods", b"methods", "object_forms", b"object_forms", "object_memory_bytes", b"object_memory_bytes", "objects_bytes", b"objects_bytes", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "pending_calls", b"pending_calls", "quarantined_objects", b"quarantined_objects", "quota_backend_bytes", b"quota_backend_bytes", "quota_bytes", b"quota_bytes", "read_lease_ms", b"read_lease_ms", "refused", b"refused", "repair_error", b"repair_error", "request_timeout_ms", b"request_timeout_ms", "retention", b"retention", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_dump_ms", b"slow_dump_ms", "slow_requests", b"slow_requests", "snapshot_error", b"snapshot_error", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "timer_failures", b"timer_failures", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1222,7 +1226,7 @@ class RefusedServer(_message.Message):
         CAUSE_TOO_OLD: RefusedServer._Cause.ValueType  # 5
         """it runs a release before the previous one"""
         CAUSE_OTHER_PROGRAM: RefusedServer._Cause.ValueType  # 6
-        """its raw state machine has other code under the same code_version"""
+        """its raw state machine has other code, and promises no gate"""
 
     class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
     CAUSE_UNSPECIFIED: RefusedServer.Cause.ValueType  # 0
@@ -1237,7 +1241,7 @@ class RefusedServer(_message.Message):
     CAUSE_TOO_OLD: RefusedServer.Cause.ValueType  # 5
     """it runs a release before the previous one"""
     CAUSE_OTHER_PROGRAM: RefusedServer.Cause.ValueType  # 6
-    """its raw state machine has other code under the same code_version"""
+    """its raw state machine has other code, and promises no gate"""
 
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int

@@ -1,4 +1,4 @@
-"""Compares the members' clocks, and finds the time on which they agree."""
+"""Compares the members' clocks with each other and with the logged time, and finds the time on which they agree."""
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,6 +10,8 @@ CLOCKS_S = 5
 """Seconds by which the clocks of two members may differ."""
 TOLERANCE_MS = 1000 * CLOCKS_S // 2
 """Milliseconds by which one clock may differ from the right time, in either direction."""
+LOGGED_AHEAD_S = 60
+"""Seconds by which the logged time may be ahead of all clocks. It loses that much in ten minutes."""
 
 
 def cluster_time_ms(servers: Iterable[pb.ServerOverview]) -> int:
@@ -33,6 +35,16 @@ def wrong_clocks(answering: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]
         yield from _deviations(servers, majority_ms, reference="the others")
     else:
         yield alert("PaxosClocksDiffer", f"the clocks of the members differ by {apart_ms / 1000:.0f} s")
+
+
+def logged_time_ahead(answering: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    """Yields a problem if the logged time is ahead of every clock. It is behind only if the clocks differ."""
+    logged_ms = max((server.logged_time_ms for server in answering), default=0)
+    ahead_s = (logged_ms - max((server.at_ms for server in answering), default=0)) / 1000
+    if ahead_s > LOGGED_AHEAD_S:
+        yield alert(
+            "PaxosLoggedTimeAhead", f"the logged time is {ahead_s:,.0f} s ahead of the members' clocks"
+        )
 
 
 def _deviations(servers: Iterable[pb.ServerOverview], right_ms: int, reference: str) -> Iterator[pb.Problem]:

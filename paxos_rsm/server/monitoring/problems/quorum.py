@@ -9,6 +9,7 @@ from paxos_rsm.server.monitoring.problems.reports import (
     has_certificate_error,
     is_forming,
     lacks_state,
+    member_count,
     voter_count,
     write_quorum,
 )
@@ -22,6 +23,9 @@ START_ALL = (
 NO_STATE = (
     "Each of these servers waits for a snapshot. If the logs of all members say that no snapshot covers the compacted "
     "part, the snapshots are damaged or lost: restore a backup (docs/operate/runbook.md#all-servers-are-lost)"
+)
+MAKE_VOTER = (
+    "Start the new member, and let it catch up. If it was added as a learner, run `paxos-rsm member promote`"
 )
 KEEP_RUNNING = (
     "Do not stop the members that wait for their files. Their memory may hold the only copy of the data"
@@ -85,7 +89,7 @@ def _remedy_for_known_cause(servers: Sequence[pb.ServerOverview]) -> str:
 def _too_few_voters(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
     """Yields a problem if the reachable voters are less than a quorum, or have no voter to spare."""
     answering = answering_servers(servers)
-    voters = voter_count(answering)
+    voters, members = voter_count(answering), member_count(answering)
     needed = write_quorum(answering)
     # The server that sees the most members is right, because the others may be cut off.
     reachable = max((server.status.connected_voters for server in answering), default=0)
@@ -96,8 +100,10 @@ def _too_few_voters(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem
 
     if 0 < reachable < needed:
         yield alert("PaxosWritesWait", f"a write needs {needed} votes, but only {reachable} can be reached")
-    elif spare < 1 and voters > 2:
-        if reachable == voters and not full_disks:
+    elif spare < 1 and members > 2:
+        if reachable == voters and voters <= 2 and not full_disks:
+            remedy = MAKE_VOTER
+        elif reachable == voters and not full_disks:
             remedy = "With this `--phase2-quorum`, writes or elections need every voter"
         elif len(answering) < max(len(servers), voters):  # a member is missing
             remedy = REMEDIES["PaxosNoSpareVoter"]

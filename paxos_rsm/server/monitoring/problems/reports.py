@@ -36,6 +36,11 @@ def is_forming(servers: Sequence[pb.ServerOverview]) -> bool:
     )
 
 
+def member_count(servers: Iterable[pb.ServerOverview]) -> int:
+    """Counts learners too, and members that have not started."""
+    return max((max(len(server.status.members), server.voters) for server in servers), default=0)
+
+
 def voter_count(answering: Iterable[pb.ServerOverview]) -> int:
     return max((server.voters for server in answering), default=0)
 
