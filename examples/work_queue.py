@@ -27,6 +27,7 @@ class WorkQueue(SimpleTimedMachine):
     """Invariant: each unfinished job is either in ``ready`` or in ``taken``."""
 
     code_version = 2
+    oldest_compatible_version = 1
 
     def __init__(self) -> None:
         self.count = 0

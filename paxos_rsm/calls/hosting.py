@@ -19,6 +19,7 @@ from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.machines.kinds import MachineKind
 from paxos_rsm.machines.stored_version import require_stored_version
 from paxos_rsm.machines.user_code.programs import program_of, source_hash
+from paxos_rsm.machines.user_code.programs.gates import Gates
 from paxos_rsm.machines.version_floor import FIRST_VERSION, version_in
 from paxos_rsm.net.builtin.server_call import ServerCalls
 from paxos_rsm.slot_log.datadir.backup_format import STORE
@@ -78,6 +79,8 @@ class Hosting:
         self.interfaces = interfaces_of(machine)
         self.program_is_inherited = False
         """Whether the directory has had this program since release 0.12.0 ran there. The start sets it."""
+        self.gates: Gates | None = None
+        """None unless the machine is a raw one. The start sets it."""
 
     # ---- the start -----------------------------------------------------------------------------------------
 

@@ -1392,7 +1392,7 @@ class Hello(_message.Message):
     machine_version_min: _builtins.int
     """the lowest version of a raw state machine that may run its log; 0: any"""
     oldest_compatible_version: _builtins.int
-    """of its service; 0: another state machine, or a release without pauses"""
+    """of its service or raw state machine; 0 for a raw one: any version"""
     program: _builtins.bytes
     """of its raw state machine or service (machines/user_code/programs)"""
     program_is_inherited: _builtins.bool
@@ -1509,7 +1509,7 @@ class Refusal(_message.Message):
         REASON_TOO_OLD: Refusal._Reason.ValueType  # 9
         """it runs a release before the previous one"""
         REASON_OTHER_PROGRAM: Refusal._Reason.ValueType  # 10
-        """its raw state machine has other code under the same code_version"""
+        """its raw state machine has other code, and promises no gate"""
 
     class Reason(_Reason, metaclass=_ReasonEnumTypeWrapper): ...
     REASON_UNSPECIFIED: Refusal.Reason.ValueType  # 0
@@ -1528,7 +1528,7 @@ class Refusal(_message.Message):
     REASON_TOO_OLD: Refusal.Reason.ValueType  # 9
     """it runs a release before the previous one"""
     REASON_OTHER_PROGRAM: Refusal.Reason.ValueType  # 10
-    """its raw state machine has other code under the same code_version"""
+    """its raw state machine has other code, and promises no gate"""
 
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int

@@ -72,6 +72,7 @@ from paxos_rsm.machines.base import SimpleVersionedMachine
 
 class Bank(SimpleVersionedMachine):
     code_version = {version}
+    oldest_compatible_version = 1
     total = 0
 
     def apply(self, command, at):

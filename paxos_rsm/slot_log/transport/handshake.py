@@ -33,6 +33,7 @@ from enum import IntEnum
 from paxos_rsm.machines.kinds import MachineKind, describe_kind
 from paxos_rsm.machines.pausing import KNOWS_NO_PAUSES
 from paxos_rsm.machines.user_code.programs.format import CODE_VERSION, differences
+from paxos_rsm.machines.user_code.programs.gates import GatePromise, is_gated, promise_of
 from paxos_rsm.machines.version_floor import version_in
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import (
@@ -69,9 +70,9 @@ SHOWN_CHARS_MAX = 200
 """Maximum length of another server's text in our messages."""
 
 ALIGN_PROGRAMS = (
-    "Give all members the same code and settings. To change a raw state machine, use a full stop, or raise "
-    "code_version and gate the change. List modules with a host's settings in local_modules "
-    "(docs/reference/raw-machines.md#change-the-code)"
+    "Give all members the same code and settings. To change a raw state machine, use a full stop, or gate the "
+    "change, raise code_version and set oldest_compatible_version. List modules with a host's settings in "
+    "local_modules (docs/reference/raw-machines.md#change-the-code)"
 )
 
 
@@ -112,7 +113,7 @@ class Hello:
     machine_version_min: int = 0
     """The lowest version of a raw state machine that may run its log (machines/version_floor.py)."""
     oldest_compatible_version: int = KNOWS_NO_PAUSES
-    """That of its service."""
+    """That of its service or raw state machine. For the latter, 0 admits any version (``programs/gates.py``)."""
     program: bytes = b""
     """That of its raw state machine or service. Empty for other kinds."""
     program_is_inherited: bool = False
@@ -323,11 +324,17 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
 
 
 def differing_parts(mine: Hello, theirs: Hello) -> tuple[str, ...]:
-    """Returns the parts in which two programs of one ``code_version`` differ."""
+    """Returns the parts in which two programs differ, unless a gate or a service's new version allows for that."""
     if not mine.program or not theirs.program:
         return ()
     parts = differences(mine.program, theirs.program)
+    if mine.machine_kind == MachineKind.RAW:
+        return () if is_gated(_gate_promise(mine), _gate_promise(theirs)) else parts
     return () if CODE_VERSION in parts else parts
+
+
+def _gate_promise(hello: Hello) -> GatePromise:
+    return promise_of(hello.program, hello.oldest_compatible_version)
 
 
 def _must_not_share_log(mine: Hello, theirs: Hello) -> bool:
@@ -412,7 +419,7 @@ def _old_machine(mine: Hello, theirs: Hello) -> str:
 def _other_program(mine: Hello, theirs: Hello) -> str:
     parts = shown(", ".join(differing_parts(mine, theirs)))
     return (
-        f"{_who(theirs.member)} and {mine.member.name!r} run different code under one code_version: they differ in "
+        f"{_who(theirs.member)} and {mine.member.name!r} run different code without a gate: they differ in "
         f"{parts}. {ALIGN_PROGRAMS}"
     )
 

@@ -125,6 +125,8 @@ class Transport:
     """Gets the errors that must stop this server: UnknownEntry, and exceptions raised by a callback."""
     compare_logs: Callable[[Hello], Refusal | None] = lambda theirs: None
     """Judges the decided entries of a peer that would be accepted otherwise."""
+    on_accepted: Callable[[Hello], None] = lambda theirs: None
+    """Gets each Hello that this server accepts."""
     dial: Callable[[Member], str] = lambda member: member.peer_url
     """Returns the URL at which to connect to a member."""
     tls: PeerTls = field(default_factory=PeerTls)
@@ -352,8 +354,8 @@ class Transport:
         return codes
 
     def differing_parts(self) -> set[str]:
-        """Returns the parts of this server's program that differ on a connected or refused peer of the same version."""
-        own = self._first_hello or self._remember_hello()
+        """Returns the parts of this server's program that differ on a connected or refused peer, without a gate."""
+        own = self.hello()
         parts = {part for each in self.turned_away.values() for part in each.differing_parts}
         return parts.union(*(differing_parts(own, each.hello) for each in self._met.values()))
 
@@ -554,6 +556,7 @@ class Transport:
             self._refused(own)
             return Refusal(RefusalReason.UNSPECIFIED, own.message, False)  # the peer itself may go on
         self._book.hear(theirs)
+        self.on_accepted(theirs)
         return None
 
     def _check_caller(self, theirs: Hello, certificate: Mapping[str, Any] | None) -> Refusal | None:

@@ -13,6 +13,7 @@ from paxos_rsm.machines.base import SimpleVersionedMachine
 
 class Journal(SimpleVersionedMachine):
     code_version = int(os.environ.get("JOURNAL_VERSION", "1"))
+    oldest_compatible_version = 1
 
     def __init__(self):
         self.db = sqlite3.connect(":memory:", isolation_level=None)

@@ -123,8 +123,9 @@ def test_a_service_with_a_pool_delivers_every_message_through_signals_an_upgrade
                 )
                 services.restart(leaders[0].name, number)
 
-            # A rolling change of a raw state machine needs a higher version.
-            edit(example / "outbox.py", "(SimpleMachine):\n", "(SimpleMachine):\n    code_version = 2\n")
+            # A rolling change of a raw state machine needs a higher version, and the promise of a gate.
+            versions = "    code_version = 2\n    oldest_compatible_version = 1\n"
+            edit(example / "outbox.py", "(SimpleMachine):\n", f"(SimpleMachine):\n{versions}")
             edit(example / "outbox.py", 'verb == "sent"', 'verb in ("sent", "withdraw")')
             edit(example / "service.py", '"fork"', '"spawn"')
             for name in STARTS:

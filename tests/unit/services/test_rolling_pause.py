@@ -390,8 +390,3 @@ async def test_members_log_that_commands_wait_only_if_they_do(caplog):
         assert "commands wait" not in caplog.text
         await members.start(1, OLD)
         await until(lambda: "commands wait" in caplog.text)
-
-
-async def test_a_raw_machine_that_tries_to_pause_gets_a_warning(caplog):
-    async with staged(type("Raw", (Tally,), {"oldest_compatible_version": 2})()):
-        assert "only a ServiceMachine pauses" in caplog.text

@@ -40,6 +40,8 @@ def release(name, base=Timed, **attributes):
 
 
 OLD, NEW = release("Old"), release("New")
+RAISED = release("New", code_version=2)
+GATED = release("New", code_version=2, oldest_compatible_version=1)
 
 
 @asynccontextmanager
@@ -61,8 +63,16 @@ def set_record(stage, record):
     replace_file(stage.host.files, "/data", "machine", (MAGIC, json.dumps(record).encode()), temporary="new")
 
 
+def without(record, *names):
+    return {name: value for name, value in record.items() if name not in names}
+
+
+def as_of_0_13(record):
+    return without(record, "oldest_compatible_version", "inherited_gates")
+
+
 def as_of_0_12(record, **more):
-    earlier = {name: value for name, value in record.items() if name not in ("program", "is_inherited")}
+    earlier = without(as_of_0_13(record), "program", "is_inherited")
     return earlier | {"oldest": 1, "before": None} | more
 
 
@@ -89,10 +99,69 @@ async def test_a_member_with_another_program_is_refused_and_named_until_it_goes_
 
 
 @pytest.mark.parametrize("base", [Tally, Timed])
-async def test_a_new_version_joins_the_earlier_one(base):
-    async with raw_cluster(release("Old", base)) as members:
-        newer = await members.deploy(2, release("New", base, code_version=2))
+async def test_a_gated_version_joins_the_earlier_one_and_can_go_back(base):
+    async with raw_cluster(old := release("Old", base)) as members:
+        newer = await members.deploy(2, release("New", base, code_version=2, oldest_compatible_version=1))
         assert await newer.server.submit(b"1") == b"6"
+        assert await (await members.deploy(2, old)).server.submit(b"1") == b"7"
+
+
+@pytest.mark.parametrize("base", [Tally, Timed])
+@pytest.mark.parametrize(
+    "versions", [{"code_version": 2}, {"code_version": 3, "oldest_compatible_version": 2}]
+)
+async def test_a_version_without_a_promise_is_refused_until_it_makes_one(base, versions):
+    async with raw_cluster(release("Old", base)) as members:
+        newer = await members.deploy(2, release("New", base, **versions))
+        await until(lambda: members[0].replica.peers.turned_away)
+        assert await members[0].server.submit(b"1") == b"6"
+        await asyncio.sleep(5)
+        assert newer.machine.total == 5
+        (problem,) = (await members[0].call("Admin/Overview")).problems
+        assert "oldest_compatible_version" in problem.remedy
+        gated = await members.deploy(2, release("Gated", base, **versions | {"oldest_compatible_version": 1}))
+        assert await gated.server.submit(b"1") == b"7"
+
+
+async def test_older_code_does_not_start_after_newer_code_without_a_promise():
+    async with raw_cluster(release("Old", Tally), size=1) as members:
+        await members.deploy(0, release("New", Tally, code_version=2))
+        with pytest.raises(ConfigError, match="drop its data"):
+            await members.deploy(0, release("Old", Tally))
+
+
+@pytest.mark.parametrize("oldest", [0, "1", None])
+async def test_an_invalid_promise_is_refused(oldest):
+    with pytest.raises(ConfigError, match="positive integer"):
+        async with staged(release("New", oldest_compatible_version=oldest)()):
+            pass
+
+
+async def begin_gated_upgrade_in(earlier_record, members):
+    """Restarts all members on the records of an earlier release, under which the last one has got version 2."""
+    await members.deploy(2, RAISED)
+    for member in members:
+        await member.server.stop()
+        set_record(member, earlier_record(record_of(member)))
+    for index, cls in enumerate([OLD, OLD, RAISED]):
+        await members.start(index, cls)
+    assert await members[2].server.submit(b"1") == b"6"
+
+
+@pytest.mark.parametrize("earlier_record", [as_of_0_12, as_of_0_13])
+async def test_a_program_keeps_its_promise_from_an_earlier_release_on_every_member(earlier_record):
+    async with raw_cluster() as members:
+        await begin_gated_upgrade_in(earlier_record, members)
+        assert await (await members.deploy(2, RAISED)).server.submit(b"1") == b"7"
+        await members[2].server.stop()  # so only the record can tell the next member of the promise
+        assert await (await members.deploy(1, RAISED)).server.submit(b"1") == b"8"
+
+
+async def test_the_promise_from_an_earlier_release_does_not_cover_the_next_program():
+    async with raw_cluster() as members:
+        await begin_gated_upgrade_in(as_of_0_13, members)
+        await members.deploy(2, release("Newer", code_version=3))
+        await until(lambda: members[0].replica.peers.turned_away)
 
 
 async def test_members_that_have_differed_since_0_12_stay_together():
@@ -147,7 +216,7 @@ async def test_a_follower_learns_the_last_decision_before_it_stops():
         assert (await members.start(2, NEW)).machine.total == 6
 
 
-async def test_an_undecided_command_admits_only_the_same_code_or_a_new_version():
+async def test_an_undecided_command_admits_only_the_same_code_or_a_gated_version():
     async with raw_cluster() as members:
         leader = members[0]
         for follower in members[1:]:
@@ -156,13 +225,14 @@ async def test_an_undecided_command_admits_only_the_same_code_or_a_new_version()
         leader.loop.ask_turn()
         await settle()
         await leader.server.stop()
-        with pytest.raises(ConfigError, match="unfinished"):
-            await members.start(0, NEW)
+        for cls in (NEW, RAISED):
+            with pytest.raises(ConfigError, match="unfinished"):
+                await members.start(0, cls)
         await members.start(0, OLD)
-        await members.deploy(0, release("New", code_version=2))
+        await members.deploy(0, GATED)
 
 
-@pytest.mark.parametrize("cls", [NEW, release("New", code_version=2)])
+@pytest.mark.parametrize("cls", [NEW, RAISED, GATED])
 async def test_after_a_crash_changed_code_starts_only_if_it_repeats_nothing(cls):
     async with raw_cluster(size=1) as members:
         await members.kill(0)
