@@ -40,6 +40,7 @@ from tests.campaigns.programs.object_events import events
 from tests.campaigns.programs.object_leases import object_leases
 from tests.campaigns.programs.object_time import object_time
 from tests.campaigns.programs.overload import overload
+from tests.campaigns.programs.raw_rollout import raw_rollout
 from tests.campaigns.programs.repairs import repairs
 from tests.campaigns.programs.rollout import rollout
 from tests.campaigns.programs.runners import intervals, leaders, partitions
@@ -49,7 +50,7 @@ from tests.campaigns.programs.store import members, store
 from tests.campaigns.programs.undos import undos
 from tests.campaigns.programs.upgrades import upgrades
 from tests.campaigns.programs.watches import watches
-from tests.campaigns.programs.wrong_clock import wrong_clock
+from tests.campaigns.programs.wrong_clock import replaced_clock, wrong_clock
 
 WORK_S = float(os.environ.get("WORLD_SECONDS", "30"))
 """Simulated seconds with faults."""
@@ -62,7 +63,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
-        *(journal, declared_journal, rollout, edits),
+        *(journal, declared_journal, rollout, edits, raw_rollout, replaced_clock),
         *(barriers, groups, updates, views, repairs, undos, errands, disasters),
         *(
             examples.cashier,
@@ -82,7 +83,7 @@ PROGRAMS = {
 CHANGES = {"locks": {"drift": 0}, "object_leases": {"drift": 0}}
 """If clocks run at different speeds, two processes may both believe for a moment that they hold a lock."""
 CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"drift": 0, "clocks": 0}}
-CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}}
+CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}, "replaced_clock": {"drift": 0, "clocks": 0}}
 CHANGES |= {"disasters": {"drift": 0, "clocks": 0, "bit-rot": 0}}
 """The jump needs clocks that do not go back between restores, and a rescue needs an intact disk."""
 

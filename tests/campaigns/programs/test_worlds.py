@@ -21,6 +21,8 @@ SEED = 12
         "object_leases",
         "narrow_link",
         "disasters",
+        "raw_rollout",
+        "replaced_clock",
     ],
 )
 def test_what_clients_see_under_faults_is_right(name):

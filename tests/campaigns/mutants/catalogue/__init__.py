@@ -47,6 +47,7 @@ from tests.campaigns.mutants.catalogue.old_logs import OLD_LOGS
 from tests.campaigns.mutants.catalogue.processes import PROCESSES
 from tests.campaigns.mutants.catalogue.programs import PROGRAMS
 from tests.campaigns.mutants.catalogue.promises import PROMISES
+from tests.campaigns.mutants.catalogue.raw_code import RAW_CODE
 from tests.campaigns.mutants.catalogue.read_ways import READ_WAYS
 from tests.campaigns.mutants.catalogue.reads import READS
 from tests.campaigns.mutants.catalogue.regressions import REGRESSIONS
@@ -84,6 +85,7 @@ MUTANTS = (
     *JUMPS,
     *MEMBERS,
     *BAD_MEMBERS,
+    *RAW_CODE,
     *PROGRAMS,
     *RUNNERS,
     *ACCESS,

@@ -82,4 +82,16 @@ ACCESS = (
         why="the peer port accepts the certificate of a client",
         program="identities",
     ),
+    Mutant(
+        name="service-port-ignores-revocation",
+        at="server.tls.contexts:_client_side_files",
+        old="if ca_file else",
+        new='if ca_file and port == "client" else',
+        rule="a revoked certificate is refused",
+        why="a revoked caller keeps calling the service port",
+        tests=(
+            "tests/integration/services/test_service_port.py::"
+            "test_a_revoked_caller_loses_its_connections_and_gets_no_new_ones",
+        ),
+    ),
 )

@@ -2,6 +2,8 @@
 
 from tests.campaigns.mutants.mutant import Mutant
 
+PROBLEMS = "tests/unit/server/monitoring/test_problems.py"
+
 BAD_MEMBERS = (
     Mutant(
         name="no-median-of-clocks",
@@ -20,6 +22,80 @@ BAD_MEMBERS = (
         rule="a majority gives the time",
         why="deadlines count from a leader's slow clock",
         program="wrong_clock",
+    ),
+    Mutant(
+        name="two-voters-trust-their-clocks",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks.day_ms",
+        old="configuration.nodes == {self._node.me}",
+        new="len(configuration.nodes) < 3",
+        rule="a majority gives the time",
+        why="a fast clock moves the time during a replacement",
+        program="replaced_clock",
+    ),
+    Mutant(
+        name="learner-of-one-trusts-its-clock",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks.day_ms",
+        old="configuration.nodes == {self._node.me}",
+        new="len(configuration.nodes) == 1",
+        rule="a majority gives the time",
+        why="a fast clock moves the time of a cluster that grows from one",
+        program="replaced_clock",
+    ),
+    Mutant(
+        name="later-of-two-clocks",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks.day_ms",
+        old="len(others_ms) // 2",
+        new="(len(others_ms) + 1) // 2",
+        rule="a majority gives the time",
+        why="the fast one of two clocks gives the time",
+        program="replaced_clock",
+    ),
+    Mutant(
+        name="pair-follows-a-clock-back",
+        at="slot_log.replica.timing.voter_clocks:VoterClocks._record",
+        old="self._is_confirmed_in_pair(peer, now_ms)",
+        new="False",
+        rule="a majority gives the time",
+        why="one of two voters sets its clock back, and slows the time at the other",
+        program="replaced_clock",
+    ),
+    Mutant(
+        name="restored-store-trusts-its-clock",
+        at="slot_log.replica.driver.loop:ReplicaLoop._exchanges_clocks",
+        old="or self.directory.identity.restored_from",
+        new="or False",
+        rule="a majority gives the time",
+        why="one fast clock moves the revision of a restored store by years",
+        tests=(
+            "tests/unit/server/etcd/test_jump.py::test_one_fast_clock_does_not_move_the_jump_of_a_restored_store",
+        ),
+    ),
+    Mutant(
+        name="idle-clock-alert",
+        at="server.monitoring.problems.clocks:logged_time_ahead",
+        old="ahead_s > LOGGED_AHEAD_S",
+        new="abs(ahead_s) > LOGGED_AHEAD_S",
+        rule="a healthy cluster has no alert",
+        why="a logged time that is behind raises the alert",
+        tests=(f"{PROBLEMS}::test_the_logged_time_is_a_problem_only_if_it_is_ahead_of_every_clock",),
+    ),
+    Mutant(
+        name="replacement-hides-the-missing-spare",
+        at="server.monitoring.problems.quorum:_too_few_voters",
+        old="members > 2",
+        new="voters > 2",
+        rule="doctor names each danger",
+        why="`member replace` ends the alert before the new member votes",
+        tests=(f"{PROBLEMS}::test_a_third_member_is_no_spare_until_it_votes",),
+    ),
+    Mutant(
+        name="rescue-is-not-named",
+        at="cli.admin.snapshot:_answer_without_leader",
+        old="not any(leaders)",
+        new="any(leaders)",
+        rule="an error names its remedy",
+        why="the refused backup of a survivor gives no way to its data",
+        tests=("tests/unit/cli/admin/test_raw_backups.py::test_a_survivor_refuses_and_names_the_rescue",),
     ),
     Mutant(
         name="keepalive-is-a-pre-vote",
