@@ -18,6 +18,8 @@ class _Forwarder(BaseHTTPRequestHandler):
             return
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         headers = dict(_passed_on(self.headers))
+        if not self.server.keeps_host:
+            del headers["Host"]
         with closing(HTTPConnection(self.server.upstream)) as upstream:
             try:
                 upstream.request(self.command, f"/{self.path.removeprefix(folder)}", body or None, headers)
@@ -48,10 +50,10 @@ def _passed_on(headers):
 
 
 @contextmanager
-def reverse_proxy(upstream, folder):
+def reverse_proxy(upstream, folder, *, keeps_host=True):
     """Yields the address of a proxy that serves the address ``upstream`` below a path such as ``/paxos/``."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Forwarder) as server:
-        server.upstream, server.folder = upstream, folder
+        server.upstream, server.folder, server.keeps_host = upstream, folder, keeps_host
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()
         try:

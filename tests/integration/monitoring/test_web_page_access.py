@@ -47,7 +47,9 @@ class PageRequests:
         if self.token:
             headers["Authorization"] = self.token
         if body is not None:
-            headers |= {"Origin": self.origin, "Content-Type": "text/plain;charset=UTF-8"}
+            headers["Content-Type"] = "text/plain;charset=UTF-8"
+        if body is not None or path.endswith(".js"):
+            headers["Origin"] = self.origin
         connect = partial(HTTPSConnection, context=self.tls) if self.tls else HTTPConnection
         with closing(connect(self.address)) as connection:
             method = "GET" if body is None else "POST"

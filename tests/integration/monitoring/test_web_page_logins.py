@@ -283,3 +283,12 @@ def test_the_page_works_in_a_folder_of_a_reverse_proxy_and_notices_when_the_serv
         stage.click("Refresh")
         stage.shows("The server does not answer", "#key")
         stage.leave()
+
+
+def test_behind_a_proxy_that_replaces_the_host_the_page_says_what_it_needs(stage):
+    with reverse_proxy(stage.asked.endpoint, "/", keeps_host=False) as address:
+        stage.browser.open(f"http://{address}/")
+        stage.shows("A proxy must pass on the Host header")
+        stage.open()
+    stage.shows("Log in", "#login")
+    assert "proxy" not in everything(stage)

@@ -24,6 +24,7 @@ document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   document.getElementById("content").focus();
 });
+document.getElementById("unloaded").remove();
 addEventListener("hashchange", route);
 whenLoggedIn((replacesUser) => {
   if (replacesUser) forgetAddress();
