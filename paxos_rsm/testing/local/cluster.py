@@ -114,6 +114,8 @@ class LocalServer:
         """The command that starts the server. None: the fork server starts it."""
         self._process: subprocess.Popen[bytes] | ForkedProcess | None = None
         self._asked_to_end = False
+        self._is_end_expected = False
+        """Whether the test has ended the current process, or has waited for its end."""
 
     @property
     def endpoint(self) -> str:
@@ -168,7 +170,7 @@ class LocalServer:
                     f"port {port} of {HOST} is in use: {self.name} cannot listen on it. Stop "
                     "the other program, or choose other ports (--base-port)"
                 )
-        self._asked_to_end = False
+        self._asked_to_end = self._is_end_expected = False
         if self._disk is not None:
             self._disk.mount()
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
@@ -189,6 +191,7 @@ class LocalServer:
     def kill(self) -> None:
         """Kills the process with SIGKILL if it runs, and waits until it has ended."""
         if self._process is not None:
+            self._is_end_expected = True
             self._process.kill()
             self._reap()
 
@@ -207,6 +210,8 @@ class LocalServer:
         """Sends a signal. Raises LocalClusterError if the process is not running."""
         if self._process is None or not self.running:
             raise LocalClusterError(f"{self.name} is not running: {number.name} cannot be sent")
+        if number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT):
+            self._is_end_expected = True
         self._process.send_signal(number)
 
     def terminate(self, timeout_s: float = 15.0) -> int:
@@ -229,6 +234,7 @@ class LocalServer:
 
     def request_end(self) -> None:
         """Sends SIGTERM once, without waiting. A second SIGTERM could make the server skip its graceful shutdown."""
+        self._is_end_expected = True
         if self._process is not None and self.running and not self._asked_to_end:
             self._asked_to_end = True
             self._process.terminate()
@@ -269,9 +275,11 @@ class LocalServer:
         if self._process is None:
             raise LocalClusterError(f"{self.name} was never started")
         try:
-            return self._process.wait(timeout_s)
+            code = self._process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             raise LocalClusterError(f"{self.name} is still running after {timeout_s:g} s") from None
+        self._is_end_expected = True
+        return code
 
     def log(self) -> str:
         """Returns the server's output from all its starts, or an empty string before the first."""
@@ -300,6 +308,10 @@ class LocalServer:
         """Raises LocalClusterError, with the end of the log, if the process was started and has ended."""
         if self._process is not None and not self.running:
             raise LocalClusterError(f"{self.name} {self.describe_end()}{self._log_tail()}")
+
+    def _raise_if_ended_unexpectedly(self) -> None:
+        if not self._is_end_expected:
+            self.raise_if_ended()
 
     def describe_end(self) -> str:
         """Returns how the process ended, as in ``was killed by SIGKILL`` or ``ended with exit code 1``."""
@@ -678,10 +690,11 @@ class LocalCluster:
     def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
         """Waits for a leader that a majority follows, and returns its name.
 
-        :param everyone: also wait until all running servers follow it.
-        :raises LocalClusterError: there is no such leader after ``timeout_s``.
+        :param everyone: also wait until all started servers follow it, except those that you have ended, or whose
+            exit you have awaited with :meth:`LocalServer.wait`.
+        :raises LocalClusterError: there is no such leader after ``timeout_s``, or one of those servers has exited.
         """
-        return self.wait_until(lambda: self.leader(everyone=everyone), "leader", timeout_s)
+        return self.wait_until(self._leader_of_started if everyone else self.leader, "leader", timeout_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 30.0) -> T:
         """Calls ``condition`` repeatedly, and returns its first true result.
@@ -706,6 +719,12 @@ class LocalCluster:
         # Checked last: a server may end while the others are asked.
         for server in self:
             server.raise_if_ended()
+        return leader
+
+    def _leader_of_started(self) -> str | None:
+        leader = self.leader(everyone=True)
+        for server in self:
+            server._raise_if_ended_unexpectedly()  # noqa: SLF001
         return leader
 
     def _describe(self) -> str:

@@ -8,8 +8,13 @@ from pathlib import Path
 from tests.integration.conftest import ROOT
 
 USER_TESTS = '''
+import os
+import subprocess
+import sys
+
 import pytest
 
+from paxos_rsm import Client, InvalidArgument
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.objects import Folder, Replicated, command
 
@@ -58,6 +63,31 @@ def test_object(paxos_cluster):
     assert client.object(Folder, "totals/").names() == ["a", "b"]
 
 
+@pytest.fixture
+def too_early():
+    with pytest.raises(InvalidArgument, match="fixture"):
+        Client()
+
+
+@pytest.mark.paxos_cluster(servers=1, tls=True)
+def test_default_client(too_early, paxos_cluster, monkeypatch):
+    monkeypatch.undo()
+    assert "PAXOS_RSM_USER" not in os.environ
+    subprocess.run([sys.executable, "-m", "paxos_rsm", "put", "k", "v", "--command-timeout=60s"], check=True)
+    with Client(timeout_s=60) as kv:
+        assert kv.get("k").value == paxos_cluster.client(timeout_s=60).get("k").value == b"v"
+
+
+@pytest.mark.paxos_cluster(servers=1)
+def test_default_client_in_process(paxos_cluster_inprocess):
+    with Client() as kv:
+        assert list(kv.endpoints) == paxos_cluster_inprocess.endpoints
+
+
+def test_without_a_cluster():
+    assert os.environ["PAXOS_RSM_USER"] == "ann:secret"
+
+
 @pytest.mark.paxos_cluster(servers=1)
 def test_that_fails(paxos_cluster):
     print(*(server.pid for server in paxos_cluster), file=open("pids", "w"))
@@ -71,10 +101,11 @@ def test_the_fixtures_work_and_a_failed_test_shows_the_logs_and_stops_its_server
     command = [sys.executable, "-m", "pytest", "-p", "paxos_rsm.testing.pytest_plugin", "--strict-markers"]
     command += [f"--basetemp={tmp_path}/temp"]  # otherwise it deletes the large folders of earlier runs
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment |= {"PAXOS_RSM_ENDPOINTS": f"unix://{tmp_path}/real", "PAXOS_RSM_USER": "ann:secret"}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=200, check=False
     )
-    assert "1 failed, 2 passed" in done.stdout, done.stdout + done.stderr
+    assert "1 failed, 5 passed" in done.stdout, done.stdout + done.stderr
     assert "---- end of the log of n1, which" in done.stdout
     pids = (tmp_path / "pids").read_text().split()
     assert len(pids) == 1

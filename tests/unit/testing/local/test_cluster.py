@@ -362,3 +362,13 @@ def test_a_leader_needs_links_to_a_majority_even_before_the_servers_notice_a_cut
                 cut(victim)
                 assert cluster.leader() == leader
                 links.heal_all()
+
+
+def test_waiting_for_everyone_fails_if_a_server_has_ended_by_itself(cluster):
+    server = next(each for each in cluster if each.name != cluster.leader())
+    os.kill(server.pid, signal.SIGKILL)
+    eventually(lambda: not server.running, "end of the server")
+    with pytest.raises(LocalClusterError, match=server.name):
+        cluster.wait_for_leader(everyone=True)
+    server.wait()
+    assert cluster.wait_for_leader(everyone=True)
