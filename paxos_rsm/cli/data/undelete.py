@@ -1,6 +1,7 @@
 """``undelete``: brings back the keys of a prefix from the history of the store. `undeletion.py` does the work."""
 
 import os
+import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -9,7 +10,7 @@ import click
 from paxos_rsm.cli.connect import run
 from paxos_rsm.cli.data.arguments import all_option
 from paxos_rsm.cli.data.kv import complete_key
-from paxos_rsm.cli.data.undeletion import Deletion, KeyOutcome, OldKey, Undeletion
+from paxos_rsm.cli.data.undeletion import BATCH_KEYS_MAX, Deletion, KeyOutcome, OldKey, Undeletion
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.go_strings import go_size
 from paxos_rsm.cli.options import GlobalOptions, option, subcommand
@@ -187,8 +188,13 @@ async def _quota_problem(client: "AsyncClient", keys: Sequence[OldKey], revision
 
 async def _restore(undeletion: Undeletion, keys: Sequence[OldKey]) -> str:
     """Writes the keys. Returns why some are still missing, or ""."""
+    total = sum(old.outcome is KeyOutcome.RESTORE for old in keys)
     try:
-        await undeletion.restore(keys)
+        if total > BATCH_KEYS_MAX and sys.stderr.isatty():
+            with click.progressbar(length=total, label="Restoring", show_pos=True, file=sys.stderr) as bar:
+                await undeletion.restore(keys, bar.update)
+        else:
+            await undeletion.restore(keys)
     except ClientError as error:
         return f"{describe(error).rstrip('.')}. Not all keys are back; the same command continues from here"
     if any(old.outcome is KeyOutcome.TOO_LARGE for old in keys):

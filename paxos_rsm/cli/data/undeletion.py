@@ -6,6 +6,7 @@ that a client has written and deleted meanwhile. So a watch follows the deletion
 The store itself records the progress: a repeated run finds the keys that are back, and leaves them alone.
 """
 
+import asyncio
 import contextlib
 import enum
 from collections import defaultdict
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 from paxos_rsm.cli.data.kv_requests import execute
 from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, LeaseNotFound, RequestTooLarge
 from paxos_rsm.net.failures import TooManyOperations
+from paxos_rsm.store.locking.schedule_records import would_repeat_run
 from paxos_rsm.util.structs import mutable, record
 
 if TYPE_CHECKING:
@@ -24,9 +26,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-BATCH_KEYS_MAX = 127
-"""Maximum number of keys in a transaction. Of its 128 operations, this leaves one for each nested transaction.
-Servers with a lower --max-txn-ops get smaller ones."""
+BATCH_KEYS_MAX = 128
+"""Maximum number of keys in a transaction. Servers with a lower --max-txn-ops get smaller ones."""
 BATCH_BYTES = 256 * 1024
 """Intended size of a transaction. A larger key gets a separate one."""
 SILENCE_S = 60.0
@@ -172,7 +173,12 @@ class Undeletion:
                 old.present_revision = kv.mod_revision
                 if kv.value == old.kv.value:
                     old.outcome = KeyOutcome.UNCHANGED
-                elif not overwritten or kv.mod_revision > (until or 0) or kv.lease not in (0, old.kv.lease):
+                elif (
+                    not overwritten
+                    or kv.mod_revision > (until or 0)
+                    or kv.lease not in (0, old.kv.lease)
+                    or would_repeat_run(kv.key, kv.value, old.kv.value)
+                ):
                     old.outcome = KeyOutcome.WRITTEN_SINCE
         leases = _Leases(self._client)
         for key, old in keys.items():
@@ -200,8 +206,13 @@ class Undeletion:
             if last.mod_revision != old.kv.mod_revision:
                 (old.kv,) = (await self._client.range(last.key, revision=at - 1)).kvs
 
-    async def restore(self, keys: Iterable[OldKey]) -> None:
-        """Writes the keys that the plan wants to restore, and updates their outcomes."""
+    async def restore(
+        self, keys: Iterable[OldKey], advance: Callable[[int], None] = lambda count: None
+    ) -> None:
+        """Writes the keys that the plan wants to restore, and updates their outcomes.
+
+        Calls ``advance`` with the number of keys in each finished batch.
+        """
         planned_at = self.revision
 
         def is_deleted(old: OldKey, before: int) -> bool:
@@ -218,23 +229,22 @@ class Undeletion:
                 for old in written:
                     if is_deleted(old, revision):
                         await self._delete_again(old, revision)
+            advance(len(batch))
 
     async def _put(self, batch: list[OldKey]) -> AsyncIterator[tuple[list[OldKey], int]]:
         """Writes the keys that are unchanged since the plan. Yields the written keys and revision of each transaction.
 
-        If one key makes the server refuse the transaction, retries with each half of the batch.
+        The transaction is flat, because nested ones cost every server about twice as much. After a conflict, it is
+        repeated without the changed keys. If one key makes the server refuse it, each half of the batch is retried.
         """
         from paxos_rsm.client import Compare, Op
 
-        puts = [
-            Op.txn(
-                [Compare.mod_revision(old.kv.key, "==", old.present_revision)],
-                [Op.put(old.kv.key, old.kv.value, lease=old.kv.lease)],
-            )
-            for old in batch
-        ]
+        if not batch:
+            return
+        unchanged = [Compare.mod_revision(old.kv.key, "==", old.present_revision) for old in batch]
+        puts = [Op.put(old.kv.key, old.kv.value, lease=old.kv.lease) for old in batch]
         try:
-            result = await self._client.txn([], puts)
+            result = await self._client.txn(unchanged, puts)
         except ClientError as error:
             outcome = _outcome_of(error)
             if outcome is not None and len(batch) == 1:
@@ -246,9 +256,22 @@ class Undeletion:
                 async for done in self._put(half):
                     yield done
             return
-        for old, succeeded in zip(batch, result.responses, strict=True):
-            old.outcome = KeyOutcome.RESTORED if succeeded else KeyOutcome.WRITTEN_SINCE
-        yield [old for old in batch if old.outcome is KeyOutcome.RESTORED], result.revision
+        if not result:
+            async for done in self._put(await self._without_changed(batch)):
+                yield done
+            return
+        for old in batch:
+            old.outcome = KeyOutcome.RESTORED
+        yield batch, result.revision
+
+    async def _without_changed(self, batch: list[OldKey]) -> list[OldKey]:
+        """Marks the keys that have changed since the plan was made, and returns the others."""
+        pages = await asyncio.gather(*(self._client.range(old.kv.key, keys_only=True) for old in batch))
+        for old, page in zip(batch, pages, strict=True):
+            revision = page[0].mod_revision if page else 0
+            if revision != old.present_revision:
+                old.outcome = KeyOutcome.WRITTEN_SINCE
+        return [old for old in batch if old.outcome is KeyOutcome.RESTORE]
 
     async def _delete_again(self, old: OldKey, revision: int) -> None:
         """Undoes our write at ``revision``, because a client deleted the key after the plan was made."""

@@ -277,3 +277,14 @@ def test_json_values_guess_no_type(server, text, words):
 )
 def test_a_comment_or_a_trailing_comma_is_named(server, text, cause):
     assert cause in refused("import", "-", stdin=text, code=3)
+
+
+def test_the_records_of_schedules_are_neither_pruned_nor_set_back(server):
+    records = {b"celery/a/last": b"1766750400 running", b"celery/shop/last-run/mail": b"2027-01-01T00:00:00"}
+    server.execute(*(Put(*pair) for pair in records.items()), Put(b"celery/page/last", b"17"))
+    assert shown("import", "-", "--prune", "celery/", stdin='{"celery/x": 1}')["deleted"] == 1
+    for key in records:
+        result = run("import", "-", stdin=json.dumps({key.decode(): "1766750000"}))
+        assert (result.exit_code, "schedule" in result.stderr) == (1, True)
+    assert values(server) == records | {b"celery/x": b"1"}
+    assert shown("import", "-", stdin='{"celery/a/last": 1766760000}')["updated"] == 1

@@ -71,3 +71,10 @@ def test_moves_all_keys_or_none(start, limits, count, fits):
     server.execute(*(Put(b"a/%d" % number) for number in range(count)))
     assert ("one transaction" in run(*FOLDER).stderr) != fits
     assert [key[:2] for key in stored(server)] == [b"b/" if fits else b"a/"] * count
+
+
+@pytest.mark.parametrize("record", [b"a/job/last", b"b/job/last"])
+def test_the_record_of_a_schedule_moves_only_alone(server, record):
+    server.execute(Put(b"a/job/last", b"other"), Put(record, b"1766750400"))
+    assert "schedule" in refused(*FOLDER, "--force", code=1)
+    assert shown("mv", record.decode(), "c/job/last") == {"moved": 1}
