@@ -8,6 +8,22 @@ from contextlib import contextmanager
 
 CLONE = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 """The folder that contains the package."""
+EXTRAS = {
+    "bcrypt": "auth",
+    "cryptography": "tls",
+    "dotenv": "dotenv",
+    "jwt": "auth",
+    "msgspec": "objects",
+    "opentelemetry": "otel",
+}
+"""The extra that installs each optional package."""
+
+
+def extra_of(error: BaseException) -> str:
+    """Returns the extra whose absence has caused ``error``, or an empty text."""
+    if not isinstance(error, ModuleNotFoundError):
+        return ""
+    return EXTRAS.get((error.name or "").partition(".")[0], "")
 
 
 def remedy(extra: str = "") -> str:
@@ -35,4 +51,6 @@ def explained(error: ModuleNotFoundError) -> ModuleNotFoundError:
     if not str(error).startswith("No module named"):
         return error
     name = "protobuf" if (error.name or "").startswith("google") else error.name
-    return ModuleNotFoundError(f"paxos_rsm needs the package `{name}`: {remedy()}", name=error.name)
+    return ModuleNotFoundError(
+        f"paxos_rsm needs the package `{name}`: {remedy(extra_of(error))}", name=error.name
+    )
