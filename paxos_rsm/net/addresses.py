@@ -30,6 +30,17 @@ def parse_address(text: str, default_port: int = 0) -> str:
     return f"unix://{path}"
 
 
+def parse_endpoint(text: str) -> str:
+    """Parses an endpoint of the client or of the command line. Keeps a scheme that asks for TLS or rules it out.
+
+    The port is 2379 by default. Raises ValueError with a message for the user.
+    """
+    address = parse_address(text, DEFAULT_PORT)
+    if is_secure(text):
+        return secure_url(address)
+    return f"http://{address}" if text.lower().startswith("http://") else address
+
+
 def parse_host_address(text: str, default_port: int = 0) -> str:
     """Returns ``host:port`` for ``host:port``, ``http://host:port`` or ``https://host:port``.
 

@@ -86,11 +86,16 @@ class TooManyOperations(errors.InvalidArgument):
     """A transaction exceeds ``--max-txn-ops``."""
 
 
+class NotAStoreCommand(errors.InvalidArgument):
+    """The servers run the key-value store, and got bytes that are meant for another state machine."""
+
+
 BY_MESSAGE: dict[str, type[errors.InvalidArgument]] = {
     "etcdserver: requested lease not found": errors.LeaseNotFound,
     "etcdserver: lease already exists": LeaseExists,
     "etcdserver: key not found": KeyNotFound,
     "etcdserver: too many operations in txn request": TooManyOperations,
+    "paxos_rsm: the bytes are not a command of the key-value store": NotAStoreCommand,
     r"etcdserver: request is too large|a Read of \d+ bytes is too large": errors.RequestTooLarge,
     f"{NO_USER}|{UNKNOWN_USER}|{NO_LOGIN}": errors.Unauthenticated,
 }

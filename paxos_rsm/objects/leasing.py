@@ -61,6 +61,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
     """The leased value, available once the lease is granted."""
 
     CONSEQUENCE = "The object has taken back what belonged to it, or will do so soon"
+    MAY_END_IN_BLOCK = True
 
     def __init__(
         self,

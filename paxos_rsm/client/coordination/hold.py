@@ -33,6 +33,11 @@ ErrorFor = Callable[[ClientError | None], ClientError | None]
 Observers = list[Callable[["HoldAttempt"], None]]
 """Functions that are called once with the hold."""
 
+AFTER_LOSS = (
+    "Another holder may have run at the same time; catch LeaseLost, or pass raise_if_lost=False if the work fences its "
+    "writes or handles the loss itself"
+)
+
 log = logging.getLogger(__name__)
 
 
@@ -280,28 +285,48 @@ class HoldAttempt:
         self.abandon()
         return released
 
-    def end_block(self, error: object, raise_if_lost: bool) -> Awaitable[None]:
-        """Releases the hold at the end of a block. A failed release is only logged, because the work is done.
+    def end_by_call(self, timeout_s: float | None, raise_if_lost: bool) -> Awaitable[None]:
+        """Releases the hold for ``release`` or ``resign``. A loss takes precedence over the failure of the release."""
+        if not raise_if_lost:
+            return self.release(timeout_s)
+        key = self._begin_loss_check(timeout_s)
 
-        The release also checks the key, to find a loss that the hold has not noticed yet.
-        """
-        reset_if_forked()
-        self.report_overdue()
+        def error_for(failure: ClientError | None) -> ClientError | None:
+            self._finish_loss_check(key)
+            if self.loss is None or self.is_inherited:
+                return failure
+            return LeaseLost(f"{self.loss}. {AFTER_LOSS}")
+
+        return self.release(timeout_s, error_for)
+
+    def end_block(self, error: object, raise_if_lost: bool) -> Awaitable[None]:
+        """Releases the hold at the end of a block. A failed release is only logged, because the work is done."""
+        key = self._begin_loss_check(None)
         loss = self.loss_in_block(error, raise_if_lost)
-        key = self._key if self._machine.state is State.HELD else None
-        if key is not None:
-            key.check_presence(self.claim.client.timeout(None))
 
         def error_for(failure: ClientError | None) -> ClientError | None:
             if failure is not None:
                 log.warning("%s", failure)
-            if key is None or not key.was_gone:
-                return loss
-            self.loss = LeaseLost(f"{self.claim} is lost: {gone(key.key)}")
-            self.ask_to_stop()
-            return self._block_error(error, raise_if_lost)
+            return self._block_error(error, raise_if_lost) if self._finish_loss_check(key) else loss
 
         return self.release(None, error_for)
+
+    def _begin_loss_check(self, timeout_s: float | None) -> HoldKey | None:
+        """Looks for a loss that the hold has not noticed, just before its release. Returns the key under check."""
+        reset_if_forked()
+        self.report_overdue()
+        if self._machine.state is not State.HELD:
+            return None
+        self._key.check_presence(self.claim.client.timeout(timeout_s))
+        return self._key
+
+    def _finish_loss_check(self, key: HoldKey | None) -> bool:
+        """Records the loss if ``key`` was gone before the release, and returns whether it was."""
+        if key is None or not key.was_gone:
+            return False
+        self.loss = LeaseLost(f"{self.claim} is lost: {gone(key.key)}")
+        self.ask_to_stop()
+        return True
 
     def loss_in_block(self, error: object, raise_if_lost: bool) -> LeaseLost | None:
         """Reports a loss that is known at the end of the hold's block. Returns the error to raise, if any."""
@@ -317,10 +342,7 @@ class HoldAttempt:
         log.warning("%s was lost before its block ended: %s", self.claim, self.loss)
         if error is not None or not raise_if_lost:
             return None
-        return LeaseLost(
-            f"{self.loss}. Another holder may have run beside this block; catch LeaseLost, or pass "
-            "raise_if_lost=False if the block fences its writes or handles the loss itself"
-        )
+        return LeaseLost(f"{self.loss}. {AFTER_LOSS}")
 
     def ask_to_stop(self) -> None:
         """Asks the work to stop. The hold stays valid until it is released or lost."""

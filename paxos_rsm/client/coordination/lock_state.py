@@ -106,9 +106,20 @@ class ElectionState(ContenderState):
     """An election object is one candidate, so all callers see the same hold."""
 
     candidacy: HoldAttempt | None = None
+    is_used = False
+    """Whether a caller has campaigned or asked for the leader since the last block ended."""
 
     def current(self) -> HoldAttempt | None:
         return self.candidacy
+
+    def refuse_unused_block(self, error: object) -> None:
+        """Raises InvalidArgument at the end of a block that may have mistaken the election for a lock."""
+        was_used, self.is_used = self.is_used, False
+        if not was_used and error is None:
+            raise InvalidArgument(
+                f"the block of the election {self.claim} never campaigned, so it ran without being the leader; "
+                "call campaign() in it, or use lock(), whose block acquires"
+            )
 
 
 class LockState(ContenderState):
@@ -253,7 +264,7 @@ class LockState(ContenderState):
                 f"the lock {self.claim} was not acquired by this caller, or is released. A thread or task cannot "
                 "release another one's block, nor any hold after its own attempt has failed, without a valid token="
             )
-        return _last([hold.release(wait_s) for hold in holds])
+        return _last([hold.end_by_call(wait_s, self.raise_if_lost) for hold in holds])
 
     def leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
         """Releases the hold of a block that exits with ``error``. Returns what to await, if anything."""

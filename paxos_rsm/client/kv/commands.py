@@ -80,6 +80,24 @@ def range_bounds(
     return to_bytes(key), b"" if end is None else to_bytes(end, "the end of a range")
 
 
+def bounds_to_delete(
+    key: StrOrBytes | None, end: StrOrBytes | None, prefix: StrOrBytes | None, all_keys: bool
+) -> tuple[bytes, bytes]:
+    """Like :func:`range_bounds`, but only ``all_keys`` selects all keys, because a variable may be empty by mistake."""
+    bounds = range_bounds(key, end, prefix)
+    if checked_flag("all", all_keys):
+        if bounds is not None:
+            raise InvalidArgument("all=True deletes all keys; do not give a key or a prefix with it")
+        return ALL_KEYS
+    if bounds is None:
+        raise InvalidArgument("no key was given; to delete all keys, pass all=True")
+    if bounds in (ALL_KEYS, (b"", ALL_FROM)):
+        raise InvalidArgument(
+            "an empty prefix or an unbounded range would delete all keys; for that, pass all=True"
+        )
+    return bounds
+
+
 def refuse_more_keys(more_keys: tuple[object, ...]) -> None:
     """Refuses ``delete(a, b)``, which means two keys in Redis and a range in etcd."""
     if more_keys:

@@ -13,7 +13,7 @@ import grpc
 
 from paxos_rsm.errors import ClientError
 from paxos_rsm.net.builtin.codes import StatusCode, StatusError
-from paxos_rsm.net.failures import ERRORS
+from paxos_rsm.net.failures import ERRORS, NotAStoreCommand
 from paxos_rsm.net.paused import LAST_ATTEMPT_S, RESEND_S, CommandDeferred
 from paxos_rsm.services.messages import calls
 from paxos_rsm.services.messages.schema import NO_PROTO_PLUS, UserMethod, find_method, wrong_message
@@ -278,6 +278,10 @@ def _as_rpc_errors() -> Iterator[None]:
         yield
     except StatusError as error:
         raise rpc_error(error.code, error.details, *error.trailers) from None
+    except NotAStoreCommand:
+        raise rpc_error(
+            StatusCode.UNIMPLEMENTED, "the servers run the key-value store, not a gRPC service"
+        ) from None
     except ClientError as error:
         raise rpc_error(_code_for(error), str(error)) from error
 

@@ -97,8 +97,11 @@ class KeptAlive(abc.ABC):
     """Time to live in seconds."""
     CONSEQUENCE: ClassVar[str]
     """What its loss means, as a sentence."""
+    MAY_END_IN_BLOCK: ClassVar[bool] = False
+    """Whether the holder's own commands may end it. Its block then reports every loss except such an early end."""
 
-    def __init__(self) -> None:
+    def __init__(self, raise_if_lost: bool = True) -> None:
+        self._raise_if_lost = raise_if_lost
         self.lost = LossEvent(self._is_overdue)
         """Set when the lease has expired or may have expired. Not set if its holder revokes it."""
         self._calls_when_lost: list[Callable[[], None]] = []
@@ -131,6 +134,12 @@ class KeptAlive(abc.ABC):
             if error is None and not isinstance(failed, TRANSIENT):
                 raise
             log.warning("could not revoke lease %x; it will expire: %s", self.id, failed)
+        self._raise_loss_in_block(error)
+
+    def _raise_loss_in_block(self, error: object) -> None:
+        """Raises LeaseLost at the end of a block that has lost the lease, unless the block is raising ``error``."""
+        if self._why and self._raise_if_lost and error is None and not self._is_inherited:
+            raise self.loss()
 
     # ---- for subclasses ------------------------------------------------------------------------------------
 
@@ -223,6 +232,8 @@ class KeptAlive(abc.ABC):
 
     def forget(self) -> None:
         """Stops renewing the lease, without revoking it."""
+        if self._is_overdue() and not self._why:  # a blocked event loop has not noticed
+            self._why = self._expiry_reason()
         self._over = True
         self._stop()
 
@@ -304,6 +315,8 @@ class KeptAlive(abc.ABC):
             self._timer = asyncio.get_running_loop().call_later(pause_s, self._keep_alive)
             return
         if ttl_s <= 0:
+            if self.MAY_END_IN_BLOCK:  # it is still alive by the clock, so it has not expired
+                self._raise_if_lost = False
             self._lose("it had ended when its keep-alive came: it was revoked or had expired")
         else:
             self.ttl_s = ttl_s

@@ -108,7 +108,7 @@ class Contention(Turns):
 
     async def _turn(self, kv, owner, chance):
         """Takes the lock, works and releases it. Returns False if the contender should die with the lock."""
-        lock = kv.lock(LOCK, ttl_s=TTL_S)
+        lock = kv.lock(LOCK, ttl_s=TTL_S, raise_if_lost=False)
         token = await lock.acquire()
         self.begin(token, owner, time.monotonic())
         written = await write_fenced(kv, token, owner)

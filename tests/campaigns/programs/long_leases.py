@@ -129,7 +129,7 @@ async def long_leases(world, work_s):
             3, tuning=Tuning(snapshot_log_bytes=64 << 10, log_segment_bytes=64 << 10)
         )
         # A client opens its stream of keep-alives only while it holds a lease.
-        async with client_from(cluster, 0) as kv, kv.lease(3_600):
+        async with client_from(cluster, 0) as kv, kv.lease(3_600, raise_if_lost=False):
             work = asyncio.gather(heal_later(), *(hold(f"key {number}") for number in range(HOLDERS)))
             endless = asyncio.gather(measure(world, cluster, kv, time), disrupt(world, cluster, kv, time))
             done, _ = await asyncio.wait([work, endless], return_when=asyncio.FIRST_COMPLETED)

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+from contextlib import suppress
 from dataclasses import dataclass
 
 from paxos_rsm import AsyncClient
@@ -34,19 +35,17 @@ async def take_turns(endpoints: list[str], name: str, uses: list[Use]) -> None:
     async with AsyncClient(endpoints) as client:
         place = client.object(Place)
         while True:
-            async with place.lease(Place.queue, name) as lease:
-                try:
+            with suppress(LeaseLost):
+                async with place.lease(Place.queue, name) as lease:
                     await lease.guard(place.wait_for(Place.has_place, name))
-                except LeaseLost:
-                    continue
-                use = Use(here().loop.now, 0)
-                for _ in range(LOOKS):
-                    if not lease.alive:
-                        break
-                    if not use.end:
-                        uses.append(use)
-                    use.end = here().loop.now
-                    await asyncio.sleep(LOOK_S)
+                    use = Use(here().loop.now, 0)
+                    for _ in range(LOOKS):
+                        if not lease.alive:
+                            break
+                        if not use.end:
+                            uses.append(use)
+                        use.end = here().loop.now
+                        await asyncio.sleep(LOOK_S)
 
 
 async def object_leases(world: World, work_s: float) -> None:

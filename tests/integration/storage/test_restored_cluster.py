@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from paxos_rsm import Client, Compacted, EventsLost, InvalidArgument, UnknownOutcome
+from paxos_rsm import Client, Compacted, EventsLost, InvalidArgument, LeaseLost, UnknownOutcome
 from paxos_rsm.net.builtin.channel import Channel
 from paxos_rsm.objects import Events, Leased, Replicated, command, query
 from paxos_rsm.v1 import maintenance_pb2
@@ -76,7 +76,8 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
         seats, lock, lease = kv.object(Seats, "seats"), kv.lock("job", ttl_s=600), kv.lease(600).grant()
         token = lock.acquire()
         backup = saved(cluster, tmp_path / "backup.db")
-        with seats.watch(Seats.news) as news, seats.lease(Seats.take, "old") as seat, kv.watch("k") as watch:
+        with seats.watch(Seats.news) as news, kv.watch("k") as watch:
+            seat = seats.lease(Seats.take, "old").__enter__()
             assert news.next(TIMEOUT_S) == "old"
             next_news = threads.submit(news.next, TIMEOUT_S)
 
@@ -95,6 +96,8 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
                 next_news.result()
             assert all(each.lost.wait(TIMEOUT_S) for each in (lock, lease, seat))
             assert seats.call(Seats.take, "new").id > seat.id
+        with pytest.raises(LeaseLost, match="restored"):
+            seat.__exit__(None, None, None)
         assert seats.call(Seats.names) == ["new"], "the old holder has not ended the new lease"
         assert not kv.get("in flight")
         assert kv.get(lock.key), "the backup has the lock"

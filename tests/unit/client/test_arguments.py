@@ -99,7 +99,7 @@ ROWS = {
     # By name, for all methods.
     **dict.fromkeys(("key", "value", "new", "name"), TEXT),
     **dict.fromkeys(("end", "prefix"), OPTIONAL_TEXT),
-    **dict.fromkeys(("prev_kv", "ignore_value", "ignore_lease", "serializable", "descending"), FLAG),
+    **dict.fromkeys(("all", "prev_kv", "ignore_value", "ignore_lease", "serializable", "descending"), FLAG),
     **dict.fromkeys(("keys_only", "count_only", "progress", "keys", "learner", "wait"), FLAG),
     **dict.fromkeys(("revision", "min_mod_revision", "max_mod_revision"), NUMBER),
     **dict.fromkeys(("min_create_revision", "max_create_revision"), NUMBER),
@@ -435,10 +435,10 @@ async def test_an_empty_key_does_not_widen_a_deletion_or_void_a_condition(kv):
     await kv.put("a")
     for client in (kv, kv.namespace("a")):
         for end in (None, "", "z", b"\0"):
-            with pytest.raises(InvalidArgument, match="key is not provided"):
+            with pytest.raises(InvalidArgument, match=r"key is not provided|all=True"):
                 await client.delete("", end=end)
         with pytest.raises(InvalidArgument, match="key is not provided"):
-            await client.txn([Compare.missing("").for_prefix()], [Op.delete(prefix="")])
+            await client.txn([Compare.missing("").for_prefix()], [Op.delete(all=True)])
     assert await kv.get("a")
 
 
@@ -475,7 +475,7 @@ async def test_a_swap_of_an_expiring_key_needs_a_choice(kv, value):
 
 @simulated
 async def test_a_lease_that_has_ended_gets_no_key(kv):
-    async with kv.lease(5) as revoked, kv.lease(5) as lost:
+    async with kv.lease(5) as revoked, kv.lease(5, raise_if_lost=False) as lost:
         await revoked.revoke()
         await kv.revoke(lost)
         await lost.lost.wait()

@@ -77,7 +77,7 @@ async def test_a_query_rejects_an_invalid_wait(kv, wait_s):
     "invalid",
     [
         *({"timeout_s": timeout_s} for timeout_s in (0, -1, math.nan, "5")),
-        *({"endpoints": endpoints} for endpoints in ("", [], "nowhere")),
+        *({"endpoints": endpoints} for endpoints in ("", [], "no where")),
         {"endpoints": "https://a:1", "tls": "ca.crt"},
         *({"in_flight_max": count} for count in (0, IN_FLIGHT_MAX + 1)),
         *({"cluster_id": number} for number in (-1, 2**64)),
@@ -229,12 +229,12 @@ async def test_delete_returns_the_deleted_keys_on_request(kv):
     assert [(each.key, each.value) for each in result.prev_kvs] == [(b"a2", b"A2"), (b"a3", b"A3")]
 
 
-async def test_deleting_all_keys_needs_an_explicit_empty_prefix(kv):
+async def test_deleting_all_keys_needs_an_explicit_argument(kv):
     await kv.put("k", "v")
 
-    with pytest.raises(InvalidArgument, match="prefix=''"):
+    with pytest.raises(InvalidArgument, match="all=True"):
         await kv.delete()
-    assert await kv.delete(prefix="") == 1
+    assert await kv.delete(all=True) == 1
 
 
 @pytest.mark.parametrize("kind", [AsyncClient, Client])

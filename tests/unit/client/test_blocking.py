@@ -138,7 +138,10 @@ async def test_closing_the_client_ends_everything(server):
 @pytest.mark.slow
 async def test_a_lease_holds_keys_and_reports_its_revocation_as_a_loss(server):
     def work(kv):
-        with kv.lease(2) as lease:
+        with pytest.raises(LeaseLost), kv.lease(60) as lease:
+            kv.revoke(lease.id)
+
+        with kv.lease(2, raise_if_lost=False) as lease:
             kv.put("k", "v", lease=lease)
             assert lease.alive
             assert lease.remaining() <= 2
@@ -180,7 +183,8 @@ async def test_a_lock_reports_the_loss_of_its_lease_and_can_be_acquired_again(se
         for ask in (lock.check, lambda: lock.fencing_token):
             with pytest.raises(LeaseLost):
                 ask()
-        lock.release()
+        with pytest.raises(LeaseLost):
+            lock.release()
         with pytest.raises(InvalidArgument):
             lock.release()
 

@@ -46,6 +46,34 @@ async def test_entering_grants_and_leaving_revokes(kv):
         lease.check()
 
 
+@pytest.mark.parametrize("own_error", [None, KeyError])
+@pytest.mark.parametrize("loss", ["noticed", "unnoticed", "overdue"])
+async def test_a_block_reports_the_loss_of_its_lease_unless_it_fails_anyway(kv, machine, loss, own_error):
+    async def work():
+        async with kv.lease(5) as lease:
+            if loss == "overdue":
+                lease._deadline = 0  # as after a block that has kept the event loop busy
+            else:
+                machine.execute(LeaseRevoke(lease.id))
+            if loss == "noticed":
+                await lease.lost.wait()
+            if own_error:
+                raise own_error
+
+    with pytest.raises(own_error or LeaseLost):
+        await work()
+
+
+async def test_a_block_reports_a_loss_although_it_has_revoked_the_lease(kv, machine):
+    async def work():
+        async with kv.lease(5) as lease:
+            machine.execute(LeaseRevoke(lease.id))
+            await lease.revoke()
+
+    with pytest.raises(LeaseLost):
+        await work()
+
+
 async def test_a_short_ttl_is_raised_to_the_minimum_and_invalid_ones_are_refused(kv):
     async with kv.lease(1) as lease:
         assert lease.ttl_s == 2
@@ -91,13 +119,13 @@ async def test_reading_alive_during_the_grant_does_not_lose_the_lease(kv):
 
 async def test_a_lease_is_renewed_until_the_server_reports_that_it_has_ended(kv, server, machine):
     # The client learns of the end by asking for the remaining time.
-    async with kv.lease(60) as lease:
+    async with kv.lease(60, raise_if_lost=False) as lease:
         machine.execute(LeaseRevoke(lease.id))
         assert await lease.remaining() == 0
         assert not lease.alive
 
     # It also learns of it from the next keep-alive.
-    async with kv.lease(2) as lease:
+    async with kv.lease(2, raise_if_lost=False) as lease:
         granted_until = lease._deadline
         await until(lambda: len(server.kept_alive) >= 2)
         assert lease.alive

@@ -219,6 +219,15 @@ async def test_the_holder_learns_that_the_object_has_cancelled_its_lease(desks):
 
 
 @pytest.mark.slow
+async def test_a_block_reports_that_its_lease_may_have_expired(desks):
+    with pytest.raises(LeaseLost, match="no keep-alive"):
+        async with desks.lease(Desks.sit_down, "dora") as lease:
+            lease._deadline = 0  # as after a block that has kept the event loop busy
+
+    assert await desks.wait_for(Desks.is_free, "dora")
+
+
+@pytest.mark.slow
 async def test_a_command_that_returns_no_lease_cannot_be_leased(desks):
     with pytest.raises(InvalidArgument, match=r"Desks.stay grants no lease; declare its result as Leased"):
         desks.lease(Desks.stay, "anna")

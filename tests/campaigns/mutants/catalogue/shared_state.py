@@ -23,7 +23,7 @@ SHARED_STATE = (
     ),
     Mutant(
         name="update-overwrites-after-a-conflict",
-        at="client.coordination.update:Update._write",
+        at="client.coordination.update:Update._put_if_unchanged",
         old="[is_unchanged]",
         new="[] if self._conflicts and self._revision else [is_unchanged]",
         rule="no update is lost",

@@ -219,7 +219,7 @@ def test_suggests_a_compaction_that_frees_enough(store):
 
 def test_control_characters_in_keys_are_escaped(store):
     asyncio.run(store.client.put(b"\xff\x1b[2J\n", b"\0"))
-    asyncio.run(store.client.delete(prefix=""))
+    asyncio.run(store.client.delete(all=True))
     assert "  \\xff\\x1b[2J\\n\n" in store.undelete("--all")
     assert shown("undelete", "\udcff", "--yes")["restored"] == [{"key": "/xtbMkoK"}]  # the key in base64
     assert stored(store.server)[b"\xff\x1b[2J\n"].value == b"\0"
@@ -244,3 +244,18 @@ def test_an_empty_prefix_restores_nothing(store):
         assert "--all" in store.undelete(*words, "--yes", code=128)
     assert store.values() == {}
     assert "brought back: 1" in store.undelete("", "--all", "--yes")
+
+
+def test_a_schedule_is_not_set_back(store):
+    store.put(last="1766750400", port="1")
+    store.put(last="1766836800", port="2")
+    store.undelete("app/", "--rev", "2", "--until", "3", "--overwritten", "--yes")
+    assert store.values() == {"last": "1766836800", "port": "1"}
+
+
+def test_a_terminal_gets_a_progress_bar(store, monkeypatch):
+    for part in "ab":
+        store.put(**{f"{part}{number}": "v" for number in range(100)})
+    asyncio.run(store.client.delete(prefix="app/"))
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    assert "200/200" in store.undelete("app/", "--yes")

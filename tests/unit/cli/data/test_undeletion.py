@@ -52,7 +52,7 @@ async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client
     for start in (0, 100, 200):
         await client.txn([], [Op.put(f"{number:03}", "old") for number in range(start, start + 100)])
     before = await values(client)
-    await client.delete(prefix="")
+    await client.delete(all=True)
 
     async def undelete(newest, fails=False):
         async with Undeletion.between(client, b"", 0, newest) as undeletion:
@@ -68,7 +68,7 @@ async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client
 
     with pytest.raises(Unavailable):
         await undelete(5, fails=True)
-    assert await undelete(6) == 300 - 127  # that transaction has restored 127 keys
+    assert await undelete(6) == 300 - 128  # that transaction has restored 128 keys
     assert await values(client) == before
 
 
@@ -77,7 +77,7 @@ async def test_a_low_limit_of_transactions_stops_neither_an_undeletion_nor_locks
     async with InProcessCluster(1, tuning=Tuning(max_txn_ops=1)) as cluster, cluster.client() as client:
         for key in "abcdefg":
             await client.put(key, "old")
-        await client.delete(prefix="")
+        await client.delete(all=True)
         await until(lambda: cluster["n1"].machine.txn_ops_max == 1)
         with pytest.raises(InvalidArgument, match="too many operations"):
             await client.txn([], [Op.get("a")] * 4)

@@ -120,7 +120,7 @@ async def test_a_destination_that_allows_fewer_operations(clusters, monkeypatch)
     intercept(monkeypatch, "KV/Txn", allow_ten)
     for size in (11, 10, 36):
         await transact(settings, *(put(f"{number:02d}") for number in range(size)))
-    await source.delete(prefix="")
+    await source.delete(all=True)
     await copy_all(settings)
     await require_equal_histories(source, copied)
     await transact(settings, *(put(f"{number:02d}") for number in range(37)))
@@ -150,7 +150,7 @@ async def test_a_deletion_of_few_keys_that_are_larger_than_a_request(clusters):
     source, copied, settings = clusters
     for key in "abcd":
         await source.put(key * 400_000, "1")
-    await source.delete(prefix="")
+    await source.delete(all=True)
     await copy_all(settings)
     await require_equal_histories(source, copied)
 

@@ -430,5 +430,6 @@ async def test_a_holder_without_keep_alives_keeps_its_key_until_it_releases(kv, 
     await asyncio.sleep(1)
     await until_queued(kv, "l", 2)
     assert not waiting.done()
-    await lock.release()
+    with pytest.raises(LeaseLost):
+        await lock.release()
     await soon(waiting)

@@ -265,7 +265,8 @@ async def test_a_holder_whose_lease_expires_learns_of_it_and_the_waiter_takes_ov
         _ = holder.fencing_token
     with pytest.raises(LeaseLost):
         await working
-    await holder.release()  # raises no error
+    with pytest.raises(LeaseLost):
+        await holder.release()
     await waiter.release()
 
 
@@ -341,17 +342,13 @@ async def test_the_end_of_a_block_finds_a_loss_that_no_watch_has_reported(
             if own_error:
                 raise own_error
 
-    async with stage.client() as other, kv.lease(60) if shares_lease else nullcontext() as lease:
+    shared = kv.lease(60, raise_if_lost=False) if shares_lease else nullcontext()
+    async with stage.client() as other, shared as lease:
         with pytest.raises(own_error or LeaseLost):
             await work(lease)
 
 
-async def test_a_late_loss_is_not_raised_by_a_release_or_if_declined(kv, caplog):
-    lock = kv.lock("l")
-    await lock.acquire()
-    await kv.delete(lock.key)
-    await lock.release()
-
+async def test_a_late_loss_is_not_raised_if_declined(kv, caplog):
     async with kv.lock("l", raise_if_lost=False) as mine:
         await kv.delete(mine.key)
     assert mine.lost.is_set()

@@ -135,7 +135,7 @@ async def test_a_block_releases_what_it_has_acquired_again(kv, stage):
 @simulated
 @pytest.mark.parametrize("ending", ["busy", "refused", "wrong timeout", "cancelled", "released", "lost"])
 async def test_a_caller_whose_attempt_is_over_cannot_release_the_hold_of_another(kv, ending):
-    lock, is_over = kv.lock("l"), asyncio.Event()
+    lock, is_over = kv.lock("l", raise_if_lost=False), asyncio.Event()
 
     async def other():
         await lock.acquire()
@@ -183,7 +183,8 @@ async def test_a_helper_of_a_lost_hold_neither_sees_nor_releases_the_next_one(se
             rival.submit(lock.acquire).result()
             with pytest.raises(InvalidArgument, match="token="):
                 helper.submit(lock.release).result()
-            helper.submit(lock.release, token=token).result()
+            with pytest.raises(LeaseLost):
+                helper.submit(lock.release, token=token).result()
             assert rival.submit(lambda: lock.held).result()
             with pytest.raises(LeaseLost):
                 helper.submit(lambda: lock.fencing_token).result()
@@ -305,15 +306,16 @@ async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server)
 
 @pytest.mark.slow
 async def test_a_block_that_outlives_its_client_reports_a_loss_and_no_failed_call(server):
-    def work(raise_if_lost):
+    def work(of_lease, of_lock):
         kv = Client(server.endpoint, timeout_s=30)
-        with kv.lease(60), kv.lock("l", raise_if_lost=raise_if_lost) as lock:
+        with kv.lease(60, raise_if_lost=of_lease), kv.lock("l", raise_if_lost=of_lock) as lock:
             kv.close()
             assert lock.lost.is_set()
 
-    await in_thread(work, False)
-    with pytest.raises(LeaseLost, match="closed"):
-        await in_thread(work, True)
+    await in_thread(work, False, False)
+    for flags in (False, True), (True, False):
+        with pytest.raises(LeaseLost, match="closed"):
+            await in_thread(work, *flags)
 
 
 # ---- only the owner ends a hold --------------------------------------------------------------------------
@@ -467,7 +469,8 @@ async def lost_and_live(kv, lock):
 @simulated
 @pytest.mark.parametrize("is_writer", [False, True])
 async def test_a_release_that_may_be_late_raises_and_counts(kv, stage, is_writer):
-    lock = kv.read_write_lock("l").write() if is_writer else kv.lock("l")
+    options = {"raise_if_lost": False}
+    lock = kv.read_write_lock("l", **options).write() if is_writer else kv.lock("l", **options)
     for _ in range(2):
         await lost_and_live(kv, lock)
         with pytest.raises(InvalidArgument, match="token="):
@@ -483,7 +486,8 @@ async def test_a_release_that_may_be_late_raises_and_counts(kv, stage, is_writer
 @simulated
 async def test_a_token_releases_its_own_hold_once(kv, stage):
     lost, live = await lost_and_live(kv, lock := kv.lock("l"))
-    await lock.release(token=lost)
+    with pytest.raises(LeaseLost):
+        await lock.release(token=lost)
     for wrong in (lost, 0, str(live)):
         with pytest.raises(InvalidArgument, match=f"no hold.*{wrong!r}"):
             await lock.release(token=wrong)

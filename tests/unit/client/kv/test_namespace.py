@@ -39,7 +39,7 @@ async def test_the_prefix_is_added_to_requests_and_removed_from_results(kv):
     # So do deletions.
     gone = await view.delete("b", end=b"\0", prev_kv=True)
     assert [each.key for each in gone.prev_kvs] == [b"b", b"c"]
-    assert await view.delete(prefix="") == 1
+    assert await view.delete(all=True) == 1
     assert await names(kv) == [b"app", b"app/", b"app0"]
 
 

@@ -55,8 +55,8 @@ def test_operations_are_encoded_as_request_messages():
     assert Op.delete("a", end="c", prev_kv=True).message.request_delete_range == gone
 
     # Without a key, the error explains how to select all keys.
-    for incomplete in (Op.delete, Op.range):
-        with pytest.raises(InvalidArgument, match="prefix=''"):
+    for incomplete, remedy in ((Op.delete, "all=True"), (Op.range, "prefix=''")):
+        with pytest.raises(InvalidArgument, match=remedy):
             incomplete()
 
 

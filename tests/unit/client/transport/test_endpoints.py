@@ -27,6 +27,7 @@ def test_endpoints_are_split_normalized_and_deduplicated():
     for raw, parsed in (
         ("127.0.0.1:2379", ["127.0.0.1:2379"]),
         ("a:1,b:2", ["a:1", "b:2"]),
+        ("localhost,https://[::1]", ["localhost:2379", "https://[::1]:2379"]),
         (" a:1 , http://b.example:2 ,", ["a:1", "b.example:2"]),
         (["a:1", "b:2,c:3"], ["a:1", "b:2", "c:3"]),
         ("'a:1,b:2'\r\n", ["a:1", "b:2"]),
@@ -42,7 +43,7 @@ def test_an_invalid_endpoint_is_refused_and_named_in_the_error(subtests):
         ("", ""),
         (",", ""),
         ([], ""),
-        ("localhost", "'localhost'"),
+        ("localhost:", "'localhost:'"),
         ("a:1,b:1/path", "'b:1/path'"),
         ([b"a:1"], ""),
         ([None], ""),

@@ -88,7 +88,7 @@ def test_a_process_is_paused_for_longer_than_its_lease_lasts():
     async def work(endpoints, seen):
         async with AsyncClient(endpoints) as kv:
             while True:
-                async with kv.lease(20) as lease:
+                async with kv.lease(20, raise_if_lost=False) as lease:
                     await lease.lost.wait()
                     seen.append(lease.id)
 
