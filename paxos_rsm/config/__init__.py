@@ -85,6 +85,11 @@ def load_config(
     loaded = _merge([*sources.values, *sources.from_etcd_variables()])
     if sources.etcd_variables:
         _check_data_is_kept(sources, loaded.config, probe)
+    if sources.empty_files and not loaded.config.initial_cluster and not _has_data(loaded.config):
+        raise ConfigError(
+            f"the configuration file {sources.empty_files[0]} has no settings, so this server would found a cluster "
+            "of one. Fill in the file, or start without it"
+        )
     for warning in (*sources.warnings, *loaded.warnings):
         warn(warning)
     return loaded.config

@@ -77,10 +77,15 @@ class Sources:
     etcd_variables: dict[str, tuple[str, str]] = field(default_factory=dict)
     """Value and source of each variable of etcd that is set."""
     warnings: list[str] = field(default_factory=list)
+    empty_files: list[Path] = field(default_factory=list)
+    """The configuration files that have no setting."""
 
     def from_etcd_variables(self) -> list[RawValue]:
         """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
-        variables, from_file = dict(self.etcd_variables), Sources(warnings=self.warnings)
+        variables, from_file = (
+            dict(self.etcd_variables),
+            Sources(warnings=self.warnings, empty_files=self.empty_files),
+        )
         if file := variables.pop(ETCD_FILE_VARIABLE, None):
             path, source = file
             try:
@@ -127,6 +132,8 @@ class Sources:
             if name not in SERVER_VARIABLES:
                 self.warnings += _check_other_variable(name, file)
         self.read_variables(variables, f" in {file}")
+        if all(is_unset(variables.get(name)) for name in SERVER_VARIABLES):
+            self.empty_files.append(file)
         if named := variables.get(CONFIG_FILE_VARIABLE):
             self._read_table_file(with_home(named))
         if variables.get(DEBIAN_FLAGS_VARIABLE):
@@ -137,7 +144,7 @@ class Sources:
     def _read_table_file(self, file: Path) -> None:
         suffix = file.suffix.lower()
         if suffix == ".toml":
-            self.values += _from_toml(file, _read_text(file))
+            self._add_from(file, list(_from_toml(file, _read_text(file))))
         elif suffix in YAML_SUFFIXES:
             self._read_yaml(file)
         elif suffix in VARIABLES_SUFFIXES:
@@ -149,7 +156,12 @@ class Sources:
             )
 
     def _read_yaml(self, file: Path) -> None:
-        self.values += _without_unstarted(list(self._from_yaml(file, _read_text(file))))
+        self._add_from(file, _without_unstarted(list(self._from_yaml(file, _read_text(file)))))
+
+    def _add_from(self, file: Path, values: list[RawValue]) -> None:
+        self.values += values
+        if not values:
+            self.empty_files.append(file)
 
     def _from_yaml(self, file: Path, text: str) -> Iterator[RawValue]:
         """Yields the values of etcd's file. Like etcd, it accepts unknown keys."""

@@ -28,6 +28,7 @@ from tests.campaigns.programs.cancellations import cancellations
 from tests.campaigns.programs.disasters import disasters
 from tests.campaigns.programs.edits import edits
 from tests.campaigns.programs.errands import errands
+from tests.campaigns.programs.founders import founders
 from tests.campaigns.programs.gateway import gateway
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
@@ -64,7 +65,7 @@ PROGRAMS = {
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
         *(journal, declared_journal, rollout, edits, raw_rollout, replaced_clock),
-        *(barriers, groups, updates, views, repairs, undos, errands, disasters),
+        *(barriers, groups, updates, views, repairs, undos, errands, disasters, founders),
         *(
             examples.cashier,
             examples.worker,
@@ -86,6 +87,7 @@ CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"
 CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}, "replaced_clock": {"drift": 0, "clocks": 0}}
 CHANGES |= {"disasters": {"drift": 0, "clocks": 0, "bit-rot": 0}}
 """The jump needs clocks that do not go back between restores, and a rescue needs an intact disk."""
+CHANGES |= {"founders": {"bit-rot": 0}}
 
 
 async def quietly(program, world, work_s=WORK_S):

@@ -45,6 +45,8 @@ QUERY = "promtool query instant http://127.0.0.1:9090"
 DATA = "/var/lib/paxos-rsm"
 DISK = "mkdir /data; mount -t tmpfs tmpfs /data; mkdir -p /data/paxos/lost+found"
 """Another file system, whose folder for the server looks like the root of a new disk."""
+ERRORS = "journalctl -o cat -p err -t paxos-rsm"
+INSTALL_AGAIN = "paxos-rsm setup; for host in $SERVERS; do sh paxos/$host/install.sh $host; done"
 PAUSING_VERSION = {CLASS: f"{CLASS}    code_version = 2\n"}
 SLOW_MIGRATION = """
 import time
@@ -132,6 +134,15 @@ class Admin(Operator):
         alerts = json.loads(self.type(f"{PROMETHEUS}/alerts"))["data"]["alerts"]
         firing = [each["labels"] for each in alerts if each["state"] == "firing"]
         return {each["alertname"] for each in firing if each["severity"] == "critical"}
+
+    def check_that_empty_disks_found_nothing(self):
+        """Empties all data directories, installs the folders again, and starts the servers."""
+        self.type(f"for host in $SERVERS; do ssh $host 'systemctl stop paxos-rsm; rm -r {DATA}'; done")
+        self.type(INSTALL_AGAIN)
+        self.type("for host in $SERVERS; do ssh $host systemctl start --no-block paxos-rsm; done")
+        for name in SERVERS:
+            self.wait_for(f"ssh {name} {ERRORS}", "new-cluster")
+            assert self.type(f"ssh {name} ls {DATA}") == ""
 
     def units(self, field, unit="paxos-rsm"):
         """Returns a property of a unit on each server."""
@@ -221,6 +232,64 @@ def test_a_store_on_data_disks_reports_its_trouble_and_is_repaired(admin, tell):
     assert admin.units("LoadState") == ["not-found"] * 3
     assert admin.type("ls /etc/prometheus/paxos; systemctl is-active prometheus") == "alerts.yml\nactive\n"
     admin.type(f"ssh db1 test -e {DATA}/identity")
+
+
+def test_an_installation_founds_its_cluster_once(admin):
+    build(ROOT, admin.home / "dist")
+    install, *_ = section(PAGE, "Set up the cluster")
+    admin.type(install)
+
+    # The installation can be repeated before the first start, and after it.
+    admin.type(f"paxos-rsm setup db1={ADDRESSES['db1']}; sh paxos/db1/install.sh db1 dist/*.whl")
+    admin.type(INSTALL_AGAIN)
+    admin.type("ssh db1 systemctl start paxos-rsm")
+    admin.wait_for("paxos-rsm put app/greeting hello", "OK")
+    admin.type(INSTALL_AGAIN)
+    admin.type(f"ssh db1 test ! -e {DATA}/new-cluster")
+
+    # The cluster grows. The settings of its founder still list only that server.
+    (add,) = section(MEMBERS, "Add a member")
+    for members, name in enumerate(SERVERS[1:], 2):
+        admin.type(re.sub(r"10\.[\d.]+", ADDRESSES[name], add).replace("db4", name))
+        admin.wait_for(VOTERS, f"{members}\n")
+
+    # The founder loses its disk. It founds nothing, even with the state that release 0.13.0 has installed.
+    admin.type(f"ssh db1 'systemctl stop paxos-rsm; rm -r {DATA}'")
+    assert "failed" in admin.type("ssh db1 systemctl start paxos-rsm", 1)
+    admin.wait_for(f"ssh db1 {ERRORS}", "Mount the data disk")
+    admin.type("ssh db1 sed -i s/STATE=existing/STATE=new/ /etc/default/paxos-rsm")
+    admin.wait_for(f"ssh db1 {ERRORS}", "member replace db1")
+    admin.type("ssh db1 systemctl stop paxos-rsm")
+    admin.type(runbook("A machine or disk is lost")[0].replace("db2", "db1"))
+    admin.wait_for(VOTERS, "3\n")
+    admin.wait_for("paxos-rsm get app/greeting --endpoints https://db1:2379", "hello")
+
+    # After the loss of all disks, only a restore brings a cluster back.
+    admin.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup")
+    admin.check_that_empty_disks_found_nothing()
+    admin.type(runbook("All servers are lost")[0])
+    admin.wait_for("paxos-rsm get app/greeting", "hello")
+
+
+def test_an_upgraded_installation_founds_no_cluster_on_empty_disks(admin, tmp_path):
+    dist = admin.home / "dist"
+    build_release(VERSION, COMMIT, tmp_path / "older", dist)
+    admin.deploy_the_store()
+    dist.rename(admin.home / "older")
+    build(ROOT, dist)
+    renumber(*dist.iterdir(), "99.0")
+
+    admin.type(*section(MEMBERS, "Upgrade"))
+    admin.wait_until_well()
+    assert admin.type("paxos-rsm get app/greeting") == "app/greeting\nhello\n"
+    admin.check_that_empty_disks_found_nothing()
+
+    # A new plan founds a new cluster.
+    machines = " ".join(f"{name}={ADDRESSES[name]}" for name in SERVERS)
+    admin.type(f"paxos-rsm setup --new {machines}\n{INSTALL_AGAIN}")
+    admin.type("for host in $SERVERS; do ssh $host systemctl restart paxos-rsm; done")
+    admin.wait_for(VOTERS, "3\n")
+    assert admin.type("paxos-rsm get app/greeting") == ""
 
 
 def test_an_upgrade_restarts_the_servers_and_a_named_cluster_runs_beside_them(admin, tmp_path):

@@ -50,6 +50,8 @@ class Kubelet:
         self._http.delete(f"pods/{name}", params={"gracePeriodSeconds": 0})
 
     def _run_container(self, name, container):
+        config_maps = self._http.get("configmaps").raise_for_status().json()["items"]
+        self._pods.config_maps = {each["metadata"]["name"]: each.get("data", {}) for each in config_maps}
         self._pods.create(name, self._images[container["image"]])
         server = self._pods[name]
         is_started, alive_at, ready_at = False, time.monotonic(), float("-inf")

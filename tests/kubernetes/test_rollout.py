@@ -15,9 +15,11 @@ from tests.integration.waiting import eventually
 from tests.kubernetes.api_server import TIMEOUT_S, ApiServer
 from tests.kubernetes.kubelet import Kubelet
 from tests.kubernetes.programs import program
+from tests.manual import ROOT
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
+PAGE = ROOT / "docs/operate/containers.md"
 NAMES = {"paxos-0", "paxos-1", "paxos-2"}
 DEPOSIT = "    def Deposit(self, request: DepositRequest, context: ServiceContext) -> Account:\n"
 DOUBLING = {DEPOSIT: f"{DEPOSIT}        request.cents *= 2\n"}
@@ -88,8 +90,26 @@ class KubernetesOperator:
             ["kubectl", "apply", "-f", "-"], input=text, text=True, env=self._variables, check=True
         )
 
+    def follow(self, beginning):
+        """Types the one line of the page that begins like this."""
+        (line,) = (each for each in PAGE.read_text().splitlines() if each.startswith(beginning))
+        subprocess.run(line, shell=True, env=self._variables, check=True)
+
+    def lose_all_volumes(self):
+        self.kubelet.broken |= NAMES
+        self.wait_until(lambda: not any(self._pods[name].running for name in NAMES), "end of all servers")
+        for name in NAMES:
+            self._pods[name].wipe()
+        self.kubelet.broken.clear()
+
+    def has_data(self):
+        return any((self._pods[name].data_dir / "identity").exists() for name in NAMES)
+
     def start_cluster(self, image, **options):
+        self.follow("kubectl create configmap")
         self.apply(image, **options)
+        self.follow("kubectl wait")
+        self.follow("kubectl delete configmap")
         self.wait_until(lambda: self.kubelet.ready_pods() == NAMES, "three ready pods")
         assert self.deposit(1) == 1
 
@@ -151,6 +171,13 @@ def test_a_rollout_keeps_the_majority_while_a_pod_is_down(operator):
     assert operator.deposit(1) == 4
 
 
+def test_pods_that_have_all_lost_their_volumes_found_no_cluster(operator):
+    operator.start_cluster("first")
+    operator.lose_all_volumes()
+    operator.wait_until(lambda: operator.has_data() or set(operator.kubelet.exits) == NAMES, "refusals")
+    assert not operator.has_data()
+
+
 def test_a_rollout_survives_a_slow_migration(operator):
     operator.start_cluster("first")
     # The first new member misses a command, so it also converts after its start, when the liveness probe runs.
@@ -168,6 +195,7 @@ def test_a_rollout_survives_a_slow_migration(operator):
 
 def test_a_rollout_brings_a_fix_to_pods_that_all_crash_at_their_start(operator):
     """They never vote, so the first fixed pod cannot become ready."""
+    operator.follow("kubectl create configmap")
     operator.apply("unimportable")
     operator.wait_until(lambda: set(operator.kubelet.exits) == NAMES, "crashes")
 

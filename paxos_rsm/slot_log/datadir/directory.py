@@ -5,6 +5,7 @@
     initial     initial.py, if the initial state came from a backup
     log/        segments.py, start.py
     member      etcd_directory.py, if the path contains "etcd"
+    new-cluster new_cluster.py, until the first start
     restoring   restore.py, while a restore replaces the member
     snapshots/  snapshot_files.py
     set-aside/  set_aside.py, if the directory has had another member

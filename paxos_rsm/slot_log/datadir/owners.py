@@ -9,6 +9,7 @@ from pathlib import Path
 from paxos_rsm.errors import DirectoryUnusable
 from paxos_rsm.slot_log.datadir.identity import IDENTITY_NAME
 from paxos_rsm.slot_log.datadir.initial import INITIAL_NAME
+from paxos_rsm.slot_log.datadir.new_cluster import NEW_CLUSTER_NAME
 from paxos_rsm.slot_log.datadir.snapshot_files import SNAPSHOTS_NAME
 from paxos_rsm.slot_log.wal.recovery import LOG_NAME
 from paxos_rsm.util.os import accounts
@@ -33,7 +34,7 @@ def _paths(directory: Path) -> list[Path]:
     except OSError:
         return []
     paths = [directory / name for name in _NAMES if name in names]
-    if not paths and set(names) - {"lost+found"}:
+    if not paths and set(names) - {"lost+found", NEW_CLUSTER_NAME}:
         return []  # it may be /var/lib, whose owner must stay
     for folder in (directory / LOG_NAME, directory / SNAPSHOTS_NAME):
         with suppress(OSError):

@@ -31,6 +31,7 @@ from paxos_rsm.slot_log.datadir.initial import (
     RESTORING_NAME,
     discard_restoring,
 )
+from paxos_rsm.slot_log.datadir.new_cluster import NEW_CLUSTER_NAME, revoke_permission
 from paxos_rsm.slot_log.datadir.set_aside import (
     SET_ASIDE_NAME,
     UNFINISHED_NAME,
@@ -51,9 +52,10 @@ _LEFT_OVERS = frozenset(
         RESTORING_IDENTITY_NAME,
         "identity.new",
         SET_ASIDE_NAME,
+        NEW_CLUSTER_NAME,
     ]
 )
-"""Files that an interrupted restore may leave, and data that was set aside."""
+"""Files that an interrupted restore may leave, data that was set aside, and the file of a new installation."""
 _OF_THE_VOLUME = frozenset(["lost+found", ".snapshot", ".DS_Store", ".Trash-0"])
 """Files that file systems and desktops create in the root of a volume."""
 _COPY_BYTES = 1 << 20
@@ -115,6 +117,7 @@ def _write_into_empty(
     _require_empty(files, directory)
     with contextlib.closing(make_and_lock(files, directory)):
         _require_empty(files, directory)
+        revoke_permission(files, directory)  # first, so that no empty cluster starts after a failed restore
         try:
             backup = _write_initial(files, directory, NEXT_INITIAL_NAME, fill)
         except Exception:
@@ -140,6 +143,7 @@ def _write_over_member(
     if moved_to := finish_setting_aside(files, directory):
         on_set_aside(moved_to)
     with contextlib.closing(make_and_lock(files, directory)):
+        revoke_permission(files, directory)
         try:
             backup = _write_initial(files, directory, RESTORING_NAME, fill)
             sync_above(files, directory)

@@ -39,6 +39,10 @@ STRAGGLERS_S = 0.1
 MEMBERS_SHOWN_MAX = 20
 
 NO_PEER_PORT = "servers cannot join there: it is the address for clients"
+HOW_TO_FOUND = (
+    "If the cluster has never run, start each initial member on an empty data directory, with "
+    "--initial-cluster-state new or with the empty file new-cluster in that directory"
+)
 REMOVED = (
     "this server was removed from the cluster, which no longer accepts its data directory. Disable its service, or "
     "add it as a new member and start it with an empty data directory"
@@ -206,12 +210,12 @@ async def describe(
             if forming_url is None:
                 raise ConfigError(
                     "--initial-cluster-state existing: no server of the cluster has answered within "
-                    f"{patience_s:g} s{silent_note}. Check the addresses in --initial-cluster, and that the servers run"
+                    f"{patience_s:g} s{silent_note}. Check the addresses in --initial-cluster, and that the servers "
+                    f"run. {HOW_TO_FOUND}"
                 )
             raise RefusedByCluster(
                 f"the cluster at {forming_url} is still forming after {patience_s:g} s, and a server can only join one "
-                f"that runs{silent_note}. Start its other members first. Start an initial member with "
-                "--initial-cluster-state new"
+                f"that runs{silent_note}. Start its other members first. {HOW_TO_FOUND}"
             )
         call_s = min(call_s + CALL_S, max(CALL_S, deadline - now))
         await asyncio.sleep(PAUSE_S)

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from paxos_rsm.config.checks import Port, ports_of
 from paxos_rsm.errors import ConfigError
@@ -16,6 +16,7 @@ from paxos_rsm.net.handlers import by_path
 from paxos_rsm.net.interface import Handlers, IncomingCall, RpcListener
 from paxos_rsm.net.services import service_of
 from paxos_rsm.slot_log.codec.messages import MalformedMessage
+from paxos_rsm.slot_log.transport.handshake import Hello
 from paxos_rsm.slot_log.transport.log import RepeatLog
 from paxos_rsm.slot_log.transport.options import QUIET_HANDSHAKES, STREAMS_MAX, TransportOptions, wire_limits
 from paxos_rsm.slot_log.transport.peer_frames import decode_hello
@@ -69,18 +70,29 @@ def peer_server(
     return server
 
 
-async def is_called(cluster_id: int, urls: Sequence[str], tls: PeerTls, timeout_s: float) -> bool:
+async def is_called(
+    cluster_id: int,
+    urls: Sequence[str],
+    tls: PeerTls,
+    timeout_s: float,
+    *,
+    on_other: Callable[[Hello], None] = lambda hello: None,
+) -> bool:
     """Listens until a member of the cluster opens a stream, and ends that stream. Returns False after ``timeout_s``.
 
     Members keep connecting to all peer URLs of their configuration. So a call shows that this server is at one of them.
+    ``on_other`` gets the Hello of each caller from another cluster.
     """
     called = asyncio.Event()
 
     def begin(call: IncomingCall) -> None:
         def take_hello(data: bytes) -> None:
             with contextlib.suppress(MalformedMessage):
-                if decode_hello(data).cluster_id == cluster_id:
+                hello = decode_hello(data)
+                if hello.cluster_id == cluster_id:
                     called.set()
+                else:
+                    on_other(hello)
             call.fail(StatusCode.UNAVAILABLE, "this server is starting")
 
         call.on_message = take_hello

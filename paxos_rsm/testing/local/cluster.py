@@ -37,6 +37,7 @@ from paxos_rsm.net.tls.certificates import AUTHORITY, issue, make_authority
 from paxos_rsm.net.tls.tls import Tls
 from paxos_rsm.testing.local.disks import SmallDisk
 from paxos_rsm.testing.local.errors import LocalClusterError
+from paxos_rsm.testing.local.first_start import permit_founding
 from paxos_rsm.testing.local.fork_server import CAN_FORK, ForkedProcess, fork_process
 from paxos_rsm.testing.local.links import CLIENTS, Links
 from paxos_rsm.testing.local.ports import PortHolder, port_is_free
@@ -84,6 +85,7 @@ class LocalServer:
         disk_bytes: int | None = None,
         shim: bool = False,
         tls: ssl.SSLContext | None = None,
+        is_alone: bool = False,
     ) -> None:
         self.name = name
         self.client_port = client_port
@@ -116,6 +118,8 @@ class LocalServer:
         self._asked_to_end = False
         self._is_end_expected = False
         """Whether the test has ended the current process, or has waited for its end."""
+        self._is_lone_founder = is_alone
+        """Whether its next start is the first one of a cluster of one."""
 
     @property
     def endpoint(self) -> str:
@@ -173,6 +177,9 @@ class LocalServer:
         self._asked_to_end = self._is_end_expected = False
         if self._disk is not None:
             self._disk.mount()
+        if self._is_lone_founder and not any("existing" in each for each in self.flags):
+            permit_founding(self.data_dir)
+        self._is_lone_founder = False
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
         with open(self.log_path, "ab", opener=open_private) as log:
             if self._command is None:
@@ -508,6 +515,7 @@ class LocalCluster:
             disk_bytes=bytes_max.get(name) if isinstance(bytes_max, Mapping) else bytes_max,
             shim=self._shim,
             tls=self._tls,
+            is_alone=len(peers) == 1,
         )
 
     def _hash_seed(self, name: str) -> dict[str, str]:

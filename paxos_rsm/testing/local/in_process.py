@@ -35,6 +35,7 @@ from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.bootstrap.machine_loading import load_machine, load_store
 from paxos_rsm.testing.local.errors import LocalClusterError
+from paxos_rsm.testing.local.first_start import permit_founding
 from paxos_rsm.testing.local.leaders import wait_for_leader
 from paxos_rsm.testing.local.ports import PortHolder
 
@@ -55,6 +56,7 @@ class InProcessServer:
         self.endpoint = f"{HOST}:{client_port}"
         """Address for clients, ``host:port``."""
         self._make = make
+        self._has_started = False
         self._machine: StateMachine | Replicated | None = None
         self._server: Server | None = None
         self._waiting: asyncio.Task[None] | None = None
@@ -78,6 +80,9 @@ class InProcessServer:
         """
         if self._server is not None:
             raise LocalClusterError(f"{self.name} is started already: stop it first")
+        if not self._has_started and len(self.config.members) == 1 and not self.config.joins:
+            permit_founding(self.config.directory)
+        self._has_started = True
         machine = self._make()
         server = Server(self.config, machine)
         await server.start()

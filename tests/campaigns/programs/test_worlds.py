@@ -23,6 +23,7 @@ SEED = 12
         "disasters",
         "raw_rollout",
         "replaced_clock",
+        "founders",
     ],
 )
 def test_what_clients_see_under_faults_is_right(name):

@@ -16,6 +16,7 @@ from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.support.certificates import HOSTS, Authority
 
 MANIFEST = ROOT / "deploy" / "kubernetes" / "paxos.yaml"
+FOUNDING = "paxos-founding"
 PORTS = (2379, 2380, 2381)
 
 
@@ -28,6 +29,8 @@ class Pods:
         (stateful_set,) = (each["spec"] for each in found if each["kind"] == "StatefulSet")
         pod = stateful_set["template"]["spec"]
         (self.container,) = pod["containers"]
+        self.config_maps = {"paxos": self.settings, FOUNDING: {"PAXOS_RSM_INITIAL_CLUSTER_STATE": "new"}}
+        """The data of each ConfigMap that exists. At first, these are the two of a new installation."""
         self.user = pod["securityContext"]["runAsUser"]
         self.names = [f"paxos-{number}" for number in range(stateful_set["replicas"] + 1)]
         self._directory = directory
@@ -51,13 +54,15 @@ class Pods:
 
     def environment(self, name):
         """Returns what the container gets at its next start."""
-        given = {each["name"]: each.get("value", name) for each in self.container["env"]}
+        given = {}
+        for source in (each["configMapRef"] for each in self.container["envFrom"]):
+            if source["name"] in self.config_maps or not source.get("optional"):
+                given |= self.config_maps[source["name"]]
+        given |= {each["name"]: each.get("value", name) for each in self.container["env"]}
         files = {"/tls/tls.crt": self._tls.cert_file, "/tls/tls.key": self._tls.key_file}
         files |= {"/tls/ca.crt": self._authority.file}
         files |= {"/var/lib/paxos-rsm": self[name].data_dir}
-        values = {
-            key: value.replace("$(PAXOS_RSM_NAME)", name) for key, value in (self.settings | given).items()
-        }
+        values = {key: value.replace("$(PAXOS_RSM_NAME)", name) for key, value in given.items()}
         return {key: str(files.get(value, self._here(name, value))) for key, value in values.items()}
 
     def _here(self, name, value):

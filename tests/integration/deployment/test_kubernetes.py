@@ -19,7 +19,7 @@ from paxos_rsm.testing.local.cluster import server_command
 from paxos_rsm.testing.local.errors import FaultUnavailable
 from tests.integration.conftest import ROOT
 from tests.integration.deployment.namespaces import Network
-from tests.integration.deployment.pods import MANIFEST, Pods
+from tests.integration.deployment.pods import FOUNDING, MANIFEST, Pods
 from tests.integration.waiting import TIMEOUT_S
 from tests.support.forms import long_only
 
@@ -112,7 +112,7 @@ def test_pods_are_replaced_added_upgraded_and_removed(pods):
     pods.start(*first)
     pods.run("paxos-0", "put a 1")
     # From now on, pods with an empty volume join.
-    pods.settings["PAXOS_RSM_INITIAL_CLUSTER_STATE"] = "existing"
+    del pods.config_maps[FOUNDING]
     # A lost volume: the pod is refused until its member is replaced.
     pods[lost].kill()
     pods[lost].wipe()
@@ -133,6 +133,11 @@ def test_pods_are_replaced_added_upgraded_and_removed(pods):
     pods.run("paxos-0", f"member remove {added}")
     assert pods[added].wait(TIMEOUT_S) == 1
     assert "was removed from the cluster" in pods[added].log()
+
+
+def test_the_manifest_alone_founds_no_cluster(pods):
+    del pods.config_maps[FOUNDING]
+    assert pods.environment("paxos-0")["PAXOS_RSM_INITIAL_CLUSTER_STATE"] == "existing"
 
 
 def test_the_manifest_has_known_settings_and_the_user_of_the_image(pods):

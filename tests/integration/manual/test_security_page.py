@@ -33,7 +33,7 @@ def test_clients_log_in_with_a_certificate_a_password_and_a_signed_token(tmp_pat
         terminal.type(f"paxos-rsm setup db1=127.0.0.1 --user app --client-port {clients} --peer-port {peers}")
         settings = (tmp_path / "paxos/db1/paxos-rsm.default").read_text()
         settings = settings.replace("/etc/paxos-rsm", "paxos/db1").replace("/var/lib/", "")
-        terminal.type(*make_keys)
+        terminal.type("mkdir -m 700 paxos-rsm; mv paxos/db1/new-cluster paxos-rsm", *make_keys)
         terminal.start(f"env {shlex.join(shlex.split(settings, comments=True))} {serve.replace('...', '')}")
         terminal.type(AS_ROOT, add_users)
 

@@ -110,7 +110,7 @@ def test_section_headings_and_repeated_urls_are_ignored(folder):
 
 def test_debians_environment_file_is_read_and_daemon_args_gets_a_warning(folder):
     file = written(folder / "etcd", "## for example: ETCD_NAME=default\n")
-    assert loaded(file=file, ETCD_NAME="host")[0].name == "host"
+    assert loaded(file=file, ETCD_NAME="host", ETCD_INITIAL_CLUSTER=f"host={PEER}")[0].name == "host"
     config, warnings = loaded(file=written(file, '## options\nETCD_NAME=db1\nDAEMON_ARGS="--name x"\n'))
     assert config.name == "db1"
     assert [line.split()[0] for line in warnings] == ["DAEMON_ARGS"]

@@ -37,6 +37,7 @@ from tests.campaigns.mutants.catalogue.differences import DIFFERENCES
 from tests.campaigns.mutants.catalogue.disk import DISK
 from tests.campaigns.mutants.catalogue.effects import EFFECTS
 from tests.campaigns.mutants.catalogue.forms import FORMS
+from tests.campaigns.mutants.catalogue.founding import FOUNDING
 from tests.campaigns.mutants.catalogue.holds import HOLDS
 from tests.campaigns.mutants.catalogue.jumps import JUMPS
 from tests.campaigns.mutants.catalogue.learning import LEARNING
@@ -86,6 +87,7 @@ MUTANTS = (
     *MEMBERS,
     *BAD_MEMBERS,
     *RAW_CODE,
+    *FOUNDING,
     *PROGRAMS,
     *RUNNERS,
     *ACCESS,

@@ -24,7 +24,7 @@ PROGRAMS = {
     "id": "echo 0",
     "getent": "exit 2",
     "systemctl": 'echo "$*" >> "$TMPDIR/calls"',
-    "install": f"exec {shutil.which('install')} $(echo \" $*\" | sed 's/ -g [^ ]*//')",
+    "install": f"exec {shutil.which('install')} $(echo \" $*\" | sed 's/ -[go] [^ ]*//g')",
     "ssh": 'exec sh -c "$2"',
 }
 PIP = """
@@ -50,9 +50,9 @@ class FolderMachine:
         for name in ("etc/default", "etc/systemd/system", "usr/local/bin", "var/lib/paxos-rsm"):
             (self.root / name).mkdir(parents=True)
 
-    def install(self, directory, plan, *arguments, part="db1", code=0):
+    def install(self, directory, plan, *arguments, part="db1", code=0, is_new=False):
         """Writes the folders of ``plan``, and installs one of them. Returns the script's errors."""
-        write_folders(self.folder / directory, plan, 30)
+        write_folders(self.folder / directory, plan, 30, is_new=is_new)
         folder = self.folder / directory / part
         for file in filter(os.path.exists, (folder / "install.sh", folder / plan.unit)):
             file.write_text(
@@ -123,6 +123,38 @@ def test_the_data_of_another_cluster_is_refused(machine, change):
     assert machine.install("first", replace(FIRST, **change)) == "", "the cluster itself may change"
     (machine.root / "var/lib/paxos-rsm/identity").unlink()
     assert "warning" in machine.install("second", FIRST), "a wiped server is free"
+
+
+@pytest.mark.parametrize("host", [[], ["db1"]])
+def test_only_the_first_installation_permits_founding(tmp_path, host):
+    machine = FolderMachine(tmp_path)
+    permission = machine.root / "var/lib/paxos-rsm/new-cluster"
+    machine.install("first", FIRST, "--prepare", *host, is_new=True)
+    assert not permission.exists()
+    machine.install("first", FIRST, *host)
+    assert permission.exists()
+
+    shutil.rmtree(permission.parent)
+    machine.install("first", FIRST, *host)
+    assert not permission.exists()
+
+
+def test_a_refused_installation_keeps_its_permission(tmp_path):
+    machine = FolderMachine(tmp_path)
+    machine.install("first", FIRST, "db1", machine.wheel("failing"), code=1, is_new=True)
+    machine.install("first", FIRST, "db1")
+    assert (machine.root / "var/lib/paxos-rsm/new-cluster").exists()
+
+
+@pytest.mark.parametrize("obstacle", ["data", "restart", "own setting"])
+def test_a_new_plan_permits_no_founding_on_a_machine_in_use(machine, obstacle):
+    if obstacle != "data":
+        (machine.root / "var/lib/paxos-rsm/identity").unlink()
+    if obstacle == "own setting":
+        machine.append('PAXOS_RSM_INITIAL_CLUSTER_STATE="existing"\r\n')
+    arguments = ["--restart"] if obstacle == "restart" else []
+    machine.install("first", FIRST, *arguments, is_new=True)
+    assert not list(machine.folder.rglob("new-cluster"))
 
 
 def test_a_new_ca_alone_only_warns(machine):

@@ -37,6 +37,11 @@ def settings(name):
     return Path(f"paxos/{name}/paxos-rsm.default").read_text()
 
 
+def founders():
+    """Returns the machines whose folders permit founding the cluster."""
+    return [name for name in machines() if Path(f"paxos/{name}/new-cluster").exists()]
+
+
 def certificates():
     """Returns the content of each certificate, by name."""
     return {file.stem: file.read_bytes() for file in Path("paxos/certs").glob("*.crt")}
@@ -75,21 +80,30 @@ def test_a_later_run_renews_all_certificates_and_nothing_else(again):
 @pytest.mark.parametrize("again", ["db4=127.0.0.4", f"{THREE} db4=127.0.0.4"])
 def test_a_fourth_machine_joins(again):
     set_up(THREE)
-    assert "STATE=new\n" in settings("db1")
 
-    # With a fourth machine, all settings say that the cluster exists.
+    # With a fourth machine, no folder founds the cluster.
     assert "  paxos-rsm member add db4 --peer-urls https://127.0.0.4:2380\n" in set_up(again)
     assert "127.0.0.4:2379" in Path("paxos/prometheus/targets.json").read_text()
     set_up()
-    assert all("STATE=existing\n" in settings(name) for name in machines())
+    assert founders() == []
 
-    # --new starts over, but keeps the CA. --existing switches the state back.
+    # --new starts over, but keeps the CA. --existing withdraws the permission.
     authority = certificates()["ca"]
     set_up("--new db1=127.0.0.1")
-    assert "STATE=new\n" in settings("db1")
+    assert founders() == ["db1"]
     assert (list(machines()), certificates()["ca"]) == (["db1"], authority)
     set_up("--existing")
+    assert founders() == []
+
+
+def test_only_a_new_plan_permits_founding_and_the_settings_never_do():
+    set_up(THREE)
+    assert founders() == ["db1", "db2", "db3"]
     assert "STATE=existing\n" in settings("db1")
+
+    Path("paxos/db1/new-cluster").unlink()  # as its installation does
+    set_up(THREE)
+    assert founders() == ["db2", "db3"]
 
 
 def test_a_machine_gets_a_new_address_or_is_replaced_by_another():
@@ -259,7 +273,7 @@ def test_the_origins_of_a_service_are_checked_remembered_and_removed():
     assert "PAXOS_RSM_SERVICE_CORS=https://a.example,http://b:8000\n" in settings("db4")
     set_up("--service-cors=")
     assert "CORS" not in settings("db4")
-    assert "service_cors" not in Path("paxos/setup.json").read_text()  # 0.9.0 would refuse it
+    assert "service_cors" not in Path("paxos/setup.json").read_text()
 
 
 def test_a_port_that_the_unit_cannot_open_gets_a_warning():
@@ -267,10 +281,8 @@ def test_a_port_that_the_unit_cannot_open_gets_a_warning():
     assert "privileged port 443" in set_up("--client-port 443")
 
 
-def test_a_store_keeps_its_plan_and_a_change_to_a_state_machine_warns():
+def test_a_change_from_the_store_to_a_state_machine_warns():
     set_up(THREE)
-    known_to_0_7 = {"machines", "users", "client_port", "peer_port", "is_existing", "package", "objects"}
-    assert json.loads(Path("paxos/setup.json").read_text()).keys() == known_to_0_7
     assert "http://" not in settings("db1")
 
     output = set_up(f"--machine shop:Shop --package {wheel(1, '')}")

@@ -1,8 +1,6 @@
-"""``paxos-rsm setup --cluster``, and wheels that a pattern has turned into machines."""
+"""``paxos-rsm setup --cluster``, and wheels that a pattern would turn into machines."""
 
-import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 from zipfile import ZipFile
@@ -95,19 +93,3 @@ def test_a_wheel_is_no_machine(plan, second):
     before = plan.read_text()
     assert "exactly one wheel" in refused("setup", "--package", OLD, second)
     assert plan.read_text() == before
-
-
-@pytest.mark.parametrize("repair", [f"--remove {NEW}", "--new db1=127.0.0.1"])
-def test_a_directory_with_a_wheel_as_a_machine_is_repaired(plan, repair):
-    damaged = json.loads(plan.read_text())
-    damaged["machines"][NEW] = [NEW]
-    plan.write_text(json.dumps(damaged))
-    shutil.copytree("paxos/db1", f"paxos/{NEW}")
-    assert f"--remove {NEW}" in refused("setup", code=1)
-
-    said = set_up(f"{repair} --package {NEW}")
-    assert (f"shows {NEW}" in said) == repair.startswith("--remove"), (
-        "the cluster may have been founded with it"
-    )
-    assert list(json.loads(plan.read_text())["machines"]) == ["db1"]
-    assert [file.name for file in Path("paxos/db1/package").iterdir()] == [NEW]
