@@ -185,13 +185,14 @@ class StoreHosting(Hosting):
     kind = MachineKind.STORE
     store: KeyValueMachine
 
-    @property
-    def name(self) -> str:
-        return STORE
-
     def __init__(self, machine: KeyValueMachine) -> None:
         super().__init__(machine)
         self.store = machine
+
+    @property
+    def name(self) -> str:
+        """Backups of all releases name the store by the path that its class once had."""
+        return STORE if type(self.machine) is KeyValueMachine else super().name
 
     @property
     def users_machines(self) -> Sequence[StateMachine]:
