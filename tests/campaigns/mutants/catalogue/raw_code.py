@@ -2,10 +2,8 @@
 
 from tests.campaigns.mutants.mutant import Mutant
 
-KEEPS_PROMISE = (
-    "tests/unit/server/bootstrap/test_code_rules.py::"
-    "test_a_program_keeps_its_promise_from_an_earlier_release_on_every_member",
-)
+RULES = "tests/unit/server/bootstrap/test_code_rules.py"
+KEEPS_PROMISE = (f"{RULES}::test_a_program_keeps_its_promise_from_an_earlier_release_on_every_member",)
 
 RAW_CODE = (
     Mutant(
@@ -24,7 +22,7 @@ RAW_CODE = (
         new="before.stopped and promise.version > recorded.version",
         rule="one program executes a command",
         why="a raised version starts on unfinished commands",
-        program="raw_rollout",
+        tests=(f"{RULES}::test_an_undecided_command_admits_only_the_same_code_or_a_gated_version",),
     ),
     Mutant(
         name="older-raw-code-starts",

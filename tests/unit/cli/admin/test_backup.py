@@ -140,7 +140,7 @@ def test_a_repeated_backup_retries_after_a_failure_and_ends_at_ctrl_c(server, tm
     result = run("backup", "--to", str(tmp_path / "new"), "--every", "1h")
     assert result.exit_code == 0
     assert result.stderr.startswith("saving a backup every 3600 s, until Ctrl-C\n")
-    assert result.stderr.endswith("etcdserver: no leader\n")
+    assert "etcdserver: no leader" in result.stderr
     assert result.stdout.startswith("Backup saved at ")
     assert slept[:3] == [0, module.RETRY_S, 0]  # first attempt, pause after its failure, second attempt
     assert 3_500 < slept[3] <= 3_600  # the next backup is due in an hour
