@@ -76,7 +76,7 @@ def check_baked(bakery) -> None:
     """The order has been baked and delivered, and a command that raises changes nothing."""
     first, last = attempts[0], attempts[-1]
     assert (first.attempt, first.id) == (1, last.id)
-    assert "van" in str(attempts[1].error)
+    assert attempts[1].error == "ConnectionError"
     with pytest.raises((grpc.RpcError, ValueError)):
         bakery.Spoil(Loaf(), timeout=TIMEOUT_S)
     assert bakery.Find(Loaf(name="rye"), timeout=TIMEOUT_S).count == 3

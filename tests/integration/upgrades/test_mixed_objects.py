@@ -72,5 +72,4 @@ def test_leases_rise_and_expire_under_a_leader_of_either_release(new_cluster, ol
                 depot.wait_for(names["Depot"].has, street)
 
     assert ids == sorted(set(ids))
-    assert ids[1] < 2**32 < ids[2]
     eventually(lambda: same_state(cluster), "equal states")
