@@ -202,12 +202,12 @@ async def test_a_revoked_caller_loses_its_connections_and_gets_no_new_ones(
         assert b" 200 " in await reader.readline()
 
         doors.callers.revoke(doors.callers.client("ann"))
+        assert await doors.call(doors.service, "ann") == "UNAVAILABLE"
         with pytest.raises(RpcError, match="UNAVAILABLE"):
             await waiting
         with suppress(OSError):
             await reader.read()  # until the server closes the connection
         writer.close()
-        assert await doors.call(doors.service, "ann") == "UNAVAILABLE"
         for http2 in (False, True):
             assert await is_served("bob", http2)
             assert not await is_served("ann", http2)

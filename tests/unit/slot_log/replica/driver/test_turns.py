@@ -86,7 +86,7 @@ class Stage:
             patch.multiple(loop_module, **parts),
         ):
             self.loop = ReplicaLoop(
-                Mock(),
+                Mock(identity=Mock(restored_from="")),
                 self.node,
                 Tally(),
                 initial,
