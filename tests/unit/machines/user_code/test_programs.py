@@ -74,7 +74,7 @@ GOLDEN_FILES = {
 }
 GOLDEN = b"""paxos_rsm program
 fees 7e55e1d00f226bdb
-shop 294f8b63969d446d
+shop 1c37e024c92b5307
 shop_pb2 026738b585429d35
 shop_pb2_grpc e4a6a0577479b2b4
 the code_version 1

@@ -19,7 +19,7 @@ class FakeLease(KeptAlive):
     ttl_s = 3.0
 
     def __init__(self, *answers):
-        super().__init__()
+        super().__init__(raise_if_lost=False)
         self.answers = list(answers)
 
     async def grant(self):
