@@ -47,6 +47,8 @@ def parse_host_address(text: str, default_port: int = 0) -> str:
     IPv6 addresses stand in brackets. Raises ValueError with a message for the user.
     """
     wanted = "write it like 127.0.0.1:2379 or http://127.0.0.1:2379"
+    if "@" in text:  # the message must not repeat a password
+        raise ValueError(f"a text with a login is not an address of a server: {wanted}")
     match = ADDRESS.fullmatch(text)  # group 1 is the host, and group 2 the port
     if match is None or int(match[2] or 0) > PORT_MAX or not _is_host(match[1]):
         raise ValueError(f"{text!r} is not an address of a server: {wanted}")

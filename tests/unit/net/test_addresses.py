@@ -23,7 +23,7 @@ def test_invalid_addresses_are_refused_with_the_reason():
     for text in (
         *without_port,
         *("", "localhost:65536", "localhost:http", ":2379", "::1:2379", "[::1:2379", "[127.0.0.1]:1"),
-        *("ftp://a:1", "a:1/path", "a:1?x=1", "a:1#x", "user@a:1", "a b:1", "-a:1", "a\n:1"),
+        *("ftp://a:1", "a:1/path", "a:1?x=1", "a:1#x", "a b:1", "-a:1", "a\n:1"),
         "http://",
     ):
         reason = "has no port" if text in without_port else "is not an address of a server"
@@ -53,3 +53,9 @@ def test_unix_sockets_as_etcdctl_spells_them():
 def test_a_host_may_be_called_unix():
     assert host_and_port(parse_address("unix:2379")) == ("unix", 2379)
     assert not is_secure("unixs:2379")
+
+
+def test_the_refusal_of_a_login_does_not_repeat_its_password():
+    message = raised(ValueError, parse_address, "http://ann:secret@127.0.0.1:2379")
+    assert "login" in message
+    assert "secret" not in message
