@@ -440,7 +440,7 @@ class ServerConfig:
     audit_log: str = setting(
         "",
         check_text,
-        "file for the audit log, which records each user's operations on keys as JSON lines; default: none",
+        "file that records each user's operations on keys as JSON lines, if access control is on; default: none",
     )
     warning_unary_request_ms: int = number(
         300,

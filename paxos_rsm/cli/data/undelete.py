@@ -33,6 +33,7 @@ HEADINGS = {
     KeyOutcome.RESTORED: "brought back",
     KeyOutcome.UNCHANGED: "already there",
     KeyOutcome.WRITTEN_SINCE: "kept as written since (see --overwritten)",
+    KeyOutcome.RUN_RECORD: "kept, looks like the last run of a schedule",
     KeyOutcome.DELETED_SINCE: "left out, deleted by a later change (see --until)",
     KeyOutcome.LEASED: "left out, had a lease (see --leased)",
     KeyOutcome.LEASE_ENDED: "left out, the lease has ended",

@@ -41,6 +41,7 @@ class KeyOutcome(enum.Enum):
     RESTORED = enum.auto()
     UNCHANGED = enum.auto()
     WRITTEN_SINCE = enum.auto()
+    RUN_RECORD = enum.auto()
     DELETED_SINCE = enum.auto()
     LEASED = enum.auto()
     LEASE_ENDED = enum.auto()
@@ -173,13 +174,10 @@ class Undeletion:
                 old.present_revision = kv.mod_revision
                 if kv.value == old.kv.value:
                     old.outcome = KeyOutcome.UNCHANGED
-                elif (
-                    not overwritten
-                    or kv.mod_revision > (until or 0)
-                    or kv.lease not in (0, old.kv.lease)
-                    or would_repeat_run(kv.key, kv.value, old.kv.value)
-                ):
+                elif not overwritten or kv.mod_revision > (until or 0) or kv.lease not in (0, old.kv.lease):
                     old.outcome = KeyOutcome.WRITTEN_SINCE
+                elif would_repeat_run(kv.key, kv.value, old.kv.value):
+                    old.outcome = KeyOutcome.RUN_RECORD
         leases = _Leases(self._client)
         for key, old in keys.items():
             if old.outcome is not KeyOutcome.RESTORE:

@@ -282,7 +282,8 @@ def test_a_comment_or_a_trailing_comma_is_named(server, text, cause):
 def test_the_records_of_schedules_are_neither_pruned_nor_set_back(server):
     records = {b"celery/a/last": b"1766750400 running", b"celery/shop/last-run/mail": b"2027-01-01T00:00:00"}
     server.execute(*(Put(*pair) for pair in records.items()), Put(b"celery/page/last", b"17"))
-    assert shown("import", "-", "--prune", "celery/", stdin='{"celery/x": 1}')["deleted"] == 1
+    pruned = run("import", "-", "--prune", "celery/", stdin='{"celery/x": 1}')
+    assert (pruned.exit_code, "celery/a/last" in pruned.stderr) == (0, True)
     for key in records:
         result = run("import", "-", stdin=json.dumps({key.decode(): "1766750000"}))
         assert (result.exit_code, "schedule" in result.stderr) == (1, True)
