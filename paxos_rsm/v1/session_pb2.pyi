@@ -19,7 +19,7 @@ executed again, and returns its first result. Commands of a session are executed
 A busy server stops reading the stream, so a client must read while it writes. Meanwhile the server sends signs of
 life: Opened, or an empty ReadResults with id 0. Earlier releases refuse frames and Reads with RESOURCE_EXHAUSTED.
 
-The log stores each command as the client has sent it, but its Frame may differ. With access control, the server adds
+The server encodes each Frame, and each command of the store, again for the log. With access control, it also adds
 the caller. For replicated objects, the leader regroups the commands and adds their effects.
 """
 

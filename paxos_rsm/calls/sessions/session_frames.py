@@ -87,28 +87,28 @@ class SessionFrames:
 
         Raises InvalidArgument if the frame is malformed.
         """
-        intake, frame = self._intake, submit.frame
+        intake, received = self._intake, submit.frame
         is_admitted, self._is_admitted = self._is_admitted, False
-        message = parse(pb.Frame, frame)
+        message = parse(pb.Frame, received)
         first_seq = message.first_seq
-        if caller is not None:
-            frame += caller_field(caller)
+        of_caller = b"" if caller is None else caller_field(caller)
+        size_bytes = len(received) + len(of_caller)
         try:
-            count = _validate_frame(message, session, len(frame), intake.frame_bytes_max)
+            count = _validate_frame(message, session, size_bytes, intake.frame_bytes_max)
             handle = self._handle
             if handle is None:
                 raise InvalidArgument("a frame came before Open; send Open first")
             if intake.line.is_closed:
                 raise Unavailable("this server is stopping; send the frame to another one")
             may_have_to_wait = intake.replica.frames.pending_bytes and not is_admitted
-            if may_have_to_wait and not intake.line.has_capacity(self, len(frame)):
+            if may_have_to_wait and not intake.line.has_capacity(self, size_bytes):
                 self._call.put_back(data, waits_for_server=True)
-                intake.line.join(self, len(frame))
+                intake.line.join(self, size_bytes)
                 intake.on_waiting()
                 return None
-            if self._make_portable(message):
-                frame = message.SerializeToString() + (b"" if caller is None else caller_field(caller))
-                _validate_frame(message, session, len(frame), intake.frame_bytes_max)  # it may have grown
+            frame = self._encode_for_log(message) + of_caller
+            if len(frame) > size_bytes:
+                _validate_frame(message, session, len(frame), intake.frame_bytes_max)
             handle.submit(frame, first_seq, count)
         except PaxosRsmError as error:
             if not first_seq:
@@ -131,16 +131,15 @@ class SessionFrames:
             self._traceparents[first_seq] = [trace for trace in traceparents if len(trace) <= TRACEPARENT_MAX]
         return None
 
-    def _make_portable(self, frame: pb.Frame) -> bool:
-        """Rewrites the commands that members could decode differently. Returns whether there were any."""
-        if self._portable is None:
-            return False
-        received = frame.commands[:]
-        commands = list(map(self._portable, received))
-        if commands == received:
-            return False
-        frame.commands[:] = commands
-        return True
+    def _encode_for_log(self, frame: pb.Frame) -> bytes:
+        """Encodes a client's frame again, because builds of protobuf disagree on damaged frames and commands."""
+        frame.DiscardUnknownFields()
+        if self._portable is not None:
+            received = frame.commands[:]
+            commands = list(map(self._portable, received))
+            if commands != received:
+                frame.commands[:] = commands
+        return frame.SerializeToString()
 
     def admit(self) -> None:
         self._is_admitted = True

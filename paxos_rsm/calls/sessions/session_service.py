@@ -2,7 +2,7 @@
 
 A stream needs no task. Each step is a callback of the one before::
 
-    client --> message --> handle.submit(frame)              into the log, as bytes
+    client --> message --> handle.submit(frame)              into the log, encoded again
                    |
                    +-----> replica.when_readable --done--+   one read index for each Read message
                                                          v

@@ -1,12 +1,15 @@
 """Members with different builds of protobuf agree on damaged commands, whichever of them receives one."""
 
 import contextlib
+import queue
 
 import grpc
 import msgspec
 
 from paxos_rsm import Client, ClientError, Replicated, command
 from paxos_rsm.util.varint import length_delimited
+from paxos_rsm.v1 import session_pb2 as pb
+from paxos_rsm.v1.session_pb2_grpc import SessionStub
 from tests.integration.waiting import TIMEOUT_S, eventually, same_state
 
 DAMAGED_END = b"\xa8\xdf\xe9\xe8{j"
@@ -24,6 +27,18 @@ class BuildTally(Replicated):
 
 def put(key):
     return length_delimited(1, key.encode()) + length_delimited(2, b"1")
+
+
+def submit_in_damaged_frame(channel, command):
+    messages = queue.SimpleQueue()
+    try:
+        messages.put(pb.ClientMessage(open=pb.Open()))
+        answers = SessionStub(channel).Stream(iter(messages.get, None), TIMEOUT_S)
+        frame = pb.Frame(session=next(answers).opened.session, first_seq=1, commands=[command])
+        messages.put(pb.ClientMessage(submit=pb.Submit(frame=frame.SerializeToString() + DAMAGED_END)))
+        next(answers)
+    finally:
+        messages.put(None)
 
 
 def test_members_agree_on_damaged_commands(new_cluster):
@@ -45,14 +60,16 @@ def test_members_agree_on_damaged_commands(new_cluster):
                 with contextlib.suppress(ClientError):
                     kv.submit(each)
         options = [("grpc.enable_http_proxy", 0)]
-        with (
-            grpc.insecure_channel(str(server.endpoint), options) as channel,
-            contextlib.suppress(grpc.RpcError),
-        ):
-            channel.unary_unary("/etcdserverpb.KV/Put")(put(f"{server.name}/etcd") + DAMAGED_END, TIMEOUT_S)
+        with grpc.insecure_channel(str(server.endpoint), options) as channel:
+            with contextlib.suppress(grpc.RpcError):
+                channel.unary_unary("/etcdserverpb.KV/Put")(
+                    put(f"{server.name}/etcd") + DAMAGED_END, TIMEOUT_S
+                )
+            with contextlib.suppress(grpc.RpcError):
+                submit_in_damaged_frame(channel, length_delimited(PUT, put(f"{server.name}/frame")))
 
     for server in cluster:
         with Client(server.endpoint, timeout_s=TIMEOUT_S) as kv:
-            for key in "outer", "inner", "txn", "etcd":
+            for key in "outer", "inner", "txn", "etcd", "frame":
                 assert kv.get(f"n1/{key}").value == b"1", (server.name, key)
     eventually(lambda: same_state(cluster), "equal states")
