@@ -1,6 +1,6 @@
 """Finds out how far the audit log of a member's last run reaches, so that the next run continues it.
 
-The file ``audit`` in the data directory has the position of the last line that is known to be durable. A run that
+A file in the data directory has the position of the last line that is known to be durable. A run that
 crashes leaves it unchanged, so the end of the audit log itself says which later lines have survived.
 """
 
@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from paxos_rsm.slot_log.datadir.directory import DataDirectory
 
-NAME = "audit"
+NAME = "audit-progress"
+"""Not a name that an operator would give to the audit log itself, which this file would replace."""
 TAIL_BYTES = 1024 * 1024
 """Bytes at the end of the audit log that are searched. Lines that are not found there are repeated."""
 
