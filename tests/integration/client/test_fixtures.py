@@ -14,7 +14,7 @@ import sys
 
 import pytest
 
-from paxos_rsm import Client, InvalidArgument
+from paxos_rsm import Client, InvalidArgument, Unavailable
 from paxos_rsm.machines.base import SimpleMachine
 from paxos_rsm.objects import Folder, Replicated, command
 
@@ -84,7 +84,30 @@ def test_default_client_in_process(paxos_cluster_inprocess):
         assert list(kv.endpoints) == paxos_cluster_inprocess.endpoints
 
 
+AT_IMPORT = Client(timeout_s=0.1)
+
+
+@pytest.fixture(scope="module")
+def of_the_module():
+    with Client() as kv:
+        yield kv
+
+
+@pytest.mark.paxos_cluster(servers=1)
+def test_earlier_clients(of_the_module, paxos_cluster_inprocess):
+    for kv in AT_IMPORT, AT_IMPORT.namespace("a/"), of_the_module:
+        with pytest.raises(InvalidArgument, match="before the test"):
+            kv.delete(all=True)
+        with pytest.raises(InvalidArgument, match="before the test"):
+            kv.get("k")
+    for call in AT_IMPORT.members, AT_IMPORT.lock("a").acquire, lambda: AT_IMPORT.increment("k"):
+        with pytest.raises(InvalidArgument, match="before the test"):
+            call()
+
+
 def test_without_a_cluster():
+    with pytest.raises(Unavailable):
+        AT_IMPORT.members()
     assert os.environ["PAXOS_RSM_USER"] == "ann:secret"
 
 
@@ -105,7 +128,7 @@ def test_the_fixtures_work_and_a_failed_test_shows_the_logs_and_stops_its_server
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=200, check=False
     )
-    assert "1 failed, 5 passed" in done.stdout, done.stdout + done.stderr
+    assert "1 failed, 6 passed" in done.stdout, done.stdout + done.stderr
     assert "---- end of the log of n1, which" in done.stdout
     pids = (tmp_path / "pids").read_text().split()
     assert len(pids) == 1
