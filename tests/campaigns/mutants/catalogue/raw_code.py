@@ -27,7 +27,7 @@ RAW_CODE = (
     Mutant(
         name="older-raw-code-starts",
         at="server.bootstrap.code_rules:check_raw_machine",
-        old="promise.version < recorded.version",
+        old="promise.version < saved_by",
         new="False",
         rule="older code drops no data",
         why="an earlier version loads the dump of a later one",

@@ -68,7 +68,7 @@ def without(record, *names):
 
 
 def as_of_0_13(record):
-    return without(record, "oldest_compatible_version", "inherited_gates")
+    return without(record, "oldest_compatible_version", "inherited_gates", "loaded_slot", "loaded_version")
 
 
 def as_of_0_12(record, **more):
@@ -125,9 +125,26 @@ async def test_a_version_without_a_promise_is_refused_until_it_makes_one(base, v
 
 async def test_older_code_does_not_start_after_newer_code_without_a_promise():
     async with raw_cluster(release("Old", Tally), size=1) as members:
-        await members.deploy(0, release("New", Tally, code_version=2))
+        newer = await members.deploy(0, release("New", Tally, code_version=2))
+        assert await newer.server.submit(b"1") == b"6"
         with pytest.raises(ConfigError, match="drop its data"):
             await members.deploy(0, release("Old", Tally))
+
+
+async def test_a_version_that_its_peers_have_refused_can_go_back():
+    async with raw_cluster() as members:
+        await members.deploy(2, RAISED)
+        await until(lambda: members[0].replica.peers.turned_away)
+        assert await members[0].server.submit(b"1") == b"6"
+        await members.deploy(2, RAISED)
+        assert await (await members.deploy(2, OLD)).server.submit(b"1") == b"7"
+
+
+async def test_a_refused_version_goes_back_only_to_the_one_that_has_saved_the_snapshot():
+    async with raw_cluster(release("New", Tally, code_version=2)) as members:
+        await members.deploy(2, release("Newer", Tally, code_version=3))
+        with pytest.raises(ConfigError, match="drop its data"):
+            await members.deploy(2, release("Old", Tally))
 
 
 @pytest.mark.parametrize("oldest", [0, "1", None])
