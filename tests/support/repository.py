@@ -14,7 +14,7 @@ from tests.compatibility.record import ROOT, unpack
 from tools.release import EXAMPLE_PAGES
 
 FILES = (
-    *("pyproject.toml", ".gitignore", "LICENSE", "README.md"),
+    *("pyproject.toml", ".gitignore", "LICENSE", "README.md", "protos/paxos_rsm/v1/kv.proto"),
     *("paxos_rsm/_version.py", "tools/build_version.py", "tools/release.py", "tools/pythons.py"),
 )
 NOON = 1_800_014_400

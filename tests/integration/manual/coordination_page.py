@@ -203,7 +203,7 @@ def every_web_worker_sees_a_changed_flag(site):
 
         return eventually(workers, f"{text!r} from all workers")
 
-    enable = f"{site.line('paxos-rsm put')} --command-timeout 60s"
+    enable = f"{site.line('paxos-rsm put flags/')} --command-timeout 60s"
     with PortHolder() as holder:
         (port,) = holder.take(1)
         site.write("gunicorn.conf.py", GUNICORN_SETTINGS.format(port=port))
@@ -230,7 +230,7 @@ def the_web_application_starts_during_an_outage(site):
     with PortHolder() as holder:
         (port,) = holder.take(1)
         site.write("gunicorn.conf.py", GUNICORN_SETTINGS.format(port=port))
-        site.type(f"{site.line('paxos-rsm put')} --command-timeout 60s")
+        site.type(f"{site.line('paxos-rsm put flags/')} --command-timeout 60s")
         with site.outage():
             site.launch(site.line("gunicorn"))
             all_show("old shop")

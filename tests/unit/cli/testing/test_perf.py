@@ -33,7 +33,7 @@ def test_each_criterion_can_fail():
 @pytest.fixture(autouse=True)
 def _fake_load(monkeypatch):
     """Replaces the load processes by fakes that report 100 operations a second, which took 1 to 100 ms."""
-    fake = ROOT / "tests" / "unit" / "cli" / "lab" / "fake_load.py"
+    fake = ROOT / "tests" / "unit" / "cli" / "testing" / "fake_load.py"
     monkeypatch.setattr(bench, "module_command", lambda _: (sys.executable, str(fake)))
 
 
