@@ -125,5 +125,6 @@ def test_a_bump_needs_the_key_value_store_and_force_new_cluster(new_cluster):
 
 def test_without_a_data_directory_it_fails_and_creates_none(new_cluster):
     cluster = new_cluster(1)
+    cluster["n1"].flags += ["--initial-cluster-state", "existing"]  # or the fixture permits it to found one
     assert "there is no data directory at" in forced(cluster["n1"], "--yes")
     assert not cluster["n1"].data_dir.exists()
