@@ -129,7 +129,7 @@ class AsyncEventWatch(Generic[E]):
                 f"its name, go on with after={start}",
                 start,
             )
-        if start != self._after:
+        if events and start != self._after:  # without events, the positions have only jumped at a restore
             raise EventsLost(
                 f"{self._title}: the servers no longer keep the events {self.position + 1} to {start}. Go on with "
                 f"after={start}. Unless a restore has lost them, let the servers keep more: Events(keep=...)",

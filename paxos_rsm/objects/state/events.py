@@ -66,7 +66,7 @@ class Events(Generic[E]):
 
     def send(self, event: E) -> None:
         """Sends an event when the command has ended. If the command raises an exception, nothing is sent."""
-        events, position = self.elements, self.position + 1
+        events, position = self.elements, max(self.position, self._journal.events_resume_at) + 1
         events[position] = deepcopy(event) if events.value_shape.has_records else event
         while len(events) > self.keep:
             del events[self._oldest()]
@@ -74,7 +74,7 @@ class Events(Generic[E]):
     @property
     def position(self) -> int:
         """The position of the last event. Positions count from 1, and jump over the lost ones after a restore."""
-        return max(next(reversed(self.elements), 0), self._journal.events_resume_at)
+        return next(reversed(self.elements), 0)
 
     def _oldest(self) -> int:
         """Returns the position of the oldest event. A search is slow, because a dict keeps the room of deleted keys."""
@@ -91,8 +91,10 @@ class Events(Generic[E]):
     def after(self, position: int | None) -> tuple[int, list[Any]] | None:
         """Returns ``(start, events)``: the next events after a position, and the position before the first of them.
 
-        ``start`` exceeds ``position`` if the next events were dropped, or lost in a restore. Returns None if there is
-        no later event yet. If ``position`` is None, returns the current position and no events.
+        ``start`` exceeds ``position`` if the next events were dropped, or if a restore has lost that position. After
+        the last restored event, ``start`` jumps and comes without events, which tells that nothing is missing.
+
+        Returns None if there is no later event yet. If ``position`` is None, returns the current one and no events.
         """
         last = self.position
         if position is None:
@@ -101,7 +103,9 @@ class Events(Generic[E]):
             return None
         start = position
         if position + 1 not in self.elements:
-            start = next((each - 1 for each in self.elements if each > position), last)
+            start = next(each - 1 for each in self.elements if each > position)
+            if position in self.elements:
+                return start, []
         events: list[Any] = []
         shape: Any = self.elements.value_shape
         size = 0

@@ -134,7 +134,7 @@ def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path
         with pytest.raises(EventsLost, match="restore") as lost:
             read(position, 1)
         assert read(lost.value.position, 3) == ["x", "y", "z"]
-        assert read(0, 2) == ["a", "b"]
+        assert read(0, 5) == ["a", "b", "x", "y", "z"]
         position = last - 2
 
 

@@ -27,11 +27,12 @@ def test_positions_jump_after_a_restore_and_the_earlier_events_stay():
     for amount in (1, 2):
         auction.bid("anna", amount)
     resumed = vars(auction)["_journal"].events_resume_at = 2 * 10**15
-    assert auction.bids.after(None) == auction.bids.after(2) == auction.bids.after(3) == (resumed, [])
-    assert auction.bids.after(resumed) is None
+    assert auction.bids.after(None) == (2, [])
+    assert auction.bids.after(2) is None
 
     assert [auction.bid("anna", amount) for amount in (3, 4)] == [resumed + 1, resumed + 2]
     assert auction.bids.after(0) == (1, [Bid("anna", 2)])
+    assert auction.bids.after(2) == (resumed, [])
     assert auction.bids.after(3) == (resumed, [Bid("anna", 3), Bid("anna", 4)])
     definition = definition_of(Auction)
     loaded = state_from_json(definition, state_to_json(definition, auction))
