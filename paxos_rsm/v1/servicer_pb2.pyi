@@ -144,13 +144,16 @@ class ServiceTerms(_message.Message):
     SERIAL_FIELD_NUMBER: _builtins.int
     CONVERSION_FIELD_NUMBER: _builtins.int
     UNDO_EXCEPTIONS_FIELD_NUMBER: _builtins.int
+    UNDO_ABORTS_FIELD_NUMBER: _builtins.int
+    KEPT_ABORTS_FIELD_NUMBER: _builtins.int
+    FIRST_STATE_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
     RESUMED_FIELD_NUMBER: _builtins.int
     code_version: _builtins.int
     idempotency_ms: _builtins.int
     idempotency_bytes: _builtins.int
     format: _builtins.int
-    """the rules of execution, 1 to 3. A member stops at a number that it does not know."""
+    """the rules of execution, 1 to 4. A member stops at a number that it does not know."""
     shape: _builtins.bytes
     """of a declared state, as in its dump; empty if the service has its own dump"""
     program: _builtins.bytes
@@ -163,6 +166,12 @@ class ServiceTerms(_message.Message):
     """a hash of the migrated state with which these terms begin; empty if none was migrated"""
     undo_exceptions: _builtins.bool
     """an exception undoes its changes to the declared state"""
+    undo_aborts: _builtins.bool
+    """From format 4 on:
+    so does an abort, or a code other than OK
+    """
+    first_state: _builtins.bytes
+    """only in the first terms of a log: the dump with which every member begins"""
     paused: _builtins.bytes
     """A message with one of the following has no other field. It lacks a format, so releases before 0.12.0 stop at it.
     serialized ServiceTerms, under which nothing is executed from here on
@@ -172,6 +181,10 @@ class ServiceTerms(_message.Message):
     @_builtins.property
     def files(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Serialized FileDescriptorProtos, each after its imports. They declare only the methods that are served."""
+
+    @_builtins.property
+    def kept_aborts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the names of the methods whose aborts keep their changes all the same"""
 
     def __init__(
         self,
@@ -186,12 +199,15 @@ class ServiceTerms(_message.Message):
         serial: _builtins.int = ...,
         conversion: _builtins.bytes = ...,
         undo_exceptions: _builtins.bool = ...,
+        undo_aborts: _builtins.bool = ...,
+        kept_aborts: _abc.Iterable[_builtins.str] | None = ...,
+        first_state: _builtins.bytes = ...,
         paused: _builtins.bytes = ...,
         resumed: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_version", b"code_version", "conversion", b"conversion", "files", b"files", "format", b"format", "idempotency_bytes", b"idempotency_bytes", "idempotency_ms", b"idempotency_ms", "paused", b"paused", "program", b"program", "resumed", b"resumed", "serial", b"serial", "shape", b"shape", "undo_exceptions", b"undo_exceptions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_version", b"code_version", "conversion", b"conversion", "files", b"files", "first_state", b"first_state", "format", b"format", "idempotency_bytes", b"idempotency_bytes", "idempotency_ms", b"idempotency_ms", "kept_aborts", b"kept_aborts", "paused", b"paused", "program", b"program", "resumed", b"resumed", "serial", b"serial", "shape", b"shape", "undo_aborts", b"undo_aborts", "undo_exceptions", b"undo_exceptions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

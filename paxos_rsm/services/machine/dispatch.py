@@ -23,7 +23,7 @@ from google.protobuf.message import EncodeError
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, OneShot, Position, SimpleVersionedMachine, Timeout
 from paxos_rsm.machines.seeds import seed_in
-from paxos_rsm.machines.upgrade import FIRST_FORMAT, FORMAT
+from paxos_rsm.machines.upgrade import FIRST_FORMAT, THIRD_FORMAT
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.context import (
     FirstContext,
@@ -50,6 +50,7 @@ from paxos_rsm.services.messages.calls import decode_call, failure
 from paxos_rsm.services.messages.schema import ServiceSchema, UserMethod
 from paxos_rsm.util.contexts import run_isolated
 from paxos_rsm.util.protobuf import DECODE_ERRORS
+from paxos_rsm.util.running import RUNNING
 from paxos_rsm.util.time_reads import TIME_READS
 from paxos_rsm.v1.servicer_pb2 import ServiceCall
 
@@ -151,8 +152,10 @@ class Dispatcher:
         redirect_sources()  # a test may have mocked the clock while it created the machine
         seed = seed_in(timeouts)
         terms = self._upgrades.terms
-        if seed is not None and terms is not None and terms.format >= FORMAT:
+        if seed is not None and terms is not None and terms.format >= THIRD_FORMAT:
             self._sources.seed = seed
+        if terms is not None and earlier_terms is not None and terms.format != earlier_terms.format:
+            self._steps.begin_new_format()
         earlier_frames = self._local.deadline_frames.count(at)
         SimpleVersionedMachine.time_out(machine, timeouts, at)
         if any(timer == CLOCK for timer, _ in timeouts):
@@ -223,13 +226,16 @@ class Dispatcher:
     def _run_query(
         self, machine: UsersService, logged_method: UserMethod, request: bytes, context: ServiceContext
     ) -> bytes:
-        path = logged_method.path
+        path, terms = logged_method.path, self._upgrades.terms
+        outer_format, RUNNING.format = RUNNING.format, 0 if terms is None else terms.format
         try:
             return run_isolated(execute, machine, logged_method, self._schema.served[path], request, context)
         except StepFailed as failed:
             log.error("%s raised an exception", path, exc_info=failed.error)
             self._local.observer.note_exception(failed.error)
             return failed.result
+        finally:
+            RUNNING.format = outer_format
 
 
 def _unknown_method(path: str) -> bytes:

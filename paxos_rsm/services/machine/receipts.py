@@ -8,7 +8,7 @@ from operator import attrgetter
 from struct import Struct
 from zlib import crc32
 
-from paxos_rsm.machines.upgrade import FORMAT
+from paxos_rsm.machines.upgrade import THIRD_FORMAT
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.terms import Terms
 from paxos_rsm.services.messages.calls import CALLER, FULL, IDEMPOTENCY_KEY, failure
@@ -89,7 +89,7 @@ class Receipts:
         if not key:
             return execute()
         key_id = blake2b(b"%s %s" % (call.path.encode(), key), digest_size=ID_BYTES).digest()
-        metadata_crc = _crc_of_metadata(call) if terms.format >= FORMAT else WITHOUT_METADATA
+        metadata_crc = _crc_of_metadata(call) if terms.format >= THIRD_FORMAT else WITHOUT_METADATA
 
         receipt = self._by_id.get(key_id)
         if receipt is not None:

@@ -10,7 +10,7 @@ from paxos_rsm.machines.base import VERSION, OneShot, Position, SimpleTimedMachi
 from paxos_rsm.machines.internal import TERMS_FORMAT_2
 from paxos_rsm.machines.pausing import LoggedTerms, PausingStateMachine
 from paxos_rsm.machines.seeds import SeededStateMachine
-from paxos_rsm.machines.upgrade import FORMAT, MemberCode
+from paxos_rsm.machines.upgrade import FORMAT, THIRD_FORMAT, MemberCode
 from paxos_rsm.machines.version_floor import NO_FORMS
 from paxos_rsm.services.machine.class_checks import RESERVED_NAMES, check_class, check_name
 from paxos_rsm.services.machine.deadlines import ServiceDeadlines
@@ -205,7 +205,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     @property
     def _rsm_seed(self) -> bytes | None:
         terms = self.__parts.upgrades.terms
-        if terms is None or terms.format < FORMAT:
+        if terms is None or terms.format < THIRD_FORMAT:
             return None
         return self.__parts.sources.seed
 

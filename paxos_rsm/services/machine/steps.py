@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from paxos_rsm.machines.upgrade import FORMAT
+from paxos_rsm.machines.upgrade import FORMAT, THIRD_FORMAT
 from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.machine.sources import LoggedSources, run_step
@@ -88,16 +88,17 @@ class Steps:
         undo_log = self._prepare_undo(machine, terms)
         time_ms = vars(machine).get("time_ms", 0)  # the property would count this as a read by the user
         RUNNING.step_ms = time_ms
+        RUNNING.format = terms_format = 0 if terms is None else terms.format
         began_at = self._local.clock()
         try:
-            if terms is None or terms.format < FORMAT:
+            if terms_format < THIRD_FORMAT:
                 return function(machine, (time_ms, b"", 0), *arguments)
             inputs = self._sources.next_step(time_ms)
             result = run_step(inputs, function, machine, inputs, *arguments)
         finally:
-            RUNNING.step_ms = None
+            RUNNING.step_ms, RUNNING.format = None, 0
         if undo_log is not None:
-            step = (function, arguments, inputs, machine.cluster_version, hash(result))
+            step = (function, arguments, inputs, machine.cluster_version, terms_format, hash(result))
             undo_log.add(step, arguments_bytes, self._local.clock() - began_at)
         return result
 
@@ -106,8 +107,12 @@ class Steps:
     ) -> None:
         """Runs a step between a failed one and its undo, only to learn whether it raises StepFailed too."""
         inputs = self._sources.next_step(machine.time_ms)
-        with muted_logs(), self._local.observer.repeating():
-            run_step(inputs, function, machine, inputs, *arguments)
+        RUNNING.format = FORMAT if self._upgrades.terms is None else self._upgrades.terms.format
+        try:
+            with muted_logs(), self._local.observer.repeating():
+                run_step(inputs, function, machine, inputs, *arguments)
+        finally:
+            RUNNING.format = 0
 
     def report(self, machine: UsersService, name: str, error: Exception, message: str) -> None:
         """Shows an uncaught exception in the log, to the observer, and in the metrics."""
@@ -136,6 +141,11 @@ class Steps:
             return None
         self.undo_log.prepare(machine)
         return self.undo_log
+
+    def begin_new_format(self) -> None:
+        """Keeps an undo from depending on steps that may not repeat exactly, such as those that saw unsorted sets."""
+        if self.undo_log is not None and self.undo_log.steps:
+            self.undo_log.begin_with(None)
 
     def begin_after_load(self, dump: bytes | None) -> None:
         """Call this when a snapshot has replaced the state. ``dump`` is None if it had to be converted."""

@@ -12,7 +12,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.upgrade import FIRST_FORMAT, FORMAT, TermsName
+from paxos_rsm.machines.upgrade import FIRST_FORMAT, FORMAT, THIRD_FORMAT, TermsName
 from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.messages.compatibility import lacking_names
 from paxos_rsm.services.messages.schema import Descriptor, ServiceSchema, UserMethod, inner_messages, is_map
@@ -126,7 +126,7 @@ def terms_of(
         idempotency_ms=machine.idempotency_ms,
         idempotency_bytes=machine.idempotency_bytes,
         shape=shape,
-        undo_exceptions=name.format >= FORMAT and bool(shape) and machine.undo_exceptions,
+        undo_exceptions=name.format >= THIRD_FORMAT and bool(shape) and machine.undo_exceptions,
     )
     return decode_terms(message.SerializeToString())
 

@@ -16,7 +16,7 @@ from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.undo_log import Step, UndoLog
 from paxos_rsm.services.state.declared.dumps import load_state
 from paxos_rsm.util.muted_logs import muted_logs
-from paxos_rsm.util.running import run_as
+from paxos_rsm.util.running import RUNNING, run_as
 
 log = logging.getLogger(__name__)
 
@@ -63,6 +63,7 @@ def _try_rebuilding(machine: UsersService, undo_log: UndoLog, dump: bytes, local
     except MachineFailed as error:
         return str(error)
     finally:
+        RUNNING.format = 0
         machine.time_ms, machine.cluster_version = time_ms, version
         if not is_exact:
             for name in attributes.keys() - former_attributes.keys():  # other threads read the rest
@@ -74,7 +75,8 @@ def _try_rebuilding(machine: UsersService, undo_log: UndoLog, dump: bytes, local
 def _repeat_steps(machine: UsersService, steps: list[Step]) -> bool:
     """Gives each step the inputs that it had at first. Returns whether all have had the same results."""
     attributes = vars(machine)  # faster than assignments, which the class checks
-    for function, arguments, inputs, version, result_hash in steps:
+    for function, arguments, inputs, version, terms_format, result_hash in steps:
+        RUNNING.format = terms_format
         attributes["time_ms"], _, _ = inputs
         attributes["cluster_version"] = version
         if hash(run_step(inputs, function, machine, inputs, *arguments)) != result_hash:

@@ -33,8 +33,8 @@ SMALL_DUMP_BYTES = 64 << 10
 SMALL_STATE_ITEMS = 1000
 """A state with a smaller dump, and with fewer items in its attributes, is dumped faster than a child is started."""
 
-Step: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...], StepInputs, int, int]
-"""The function, its arguments, its inputs, the ``cluster_version``, and the hash of its result.
+Step: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...], StepInputs, int, int, int]
+"""The function, its arguments, its inputs, the ``cluster_version``, the format, and the hash of its result.
 
 Every command makes one, so it is a plain tuple. It holds no object of the state, because a load replaces those.
 """

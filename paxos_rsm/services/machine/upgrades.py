@@ -254,11 +254,12 @@ class Upgrades(LoggedTerms):
         self, machine: UsersService, versions: Mapping[int, int], others: Collection[MemberCode]
     ) -> TermsName | None:
         code, lowest = self.code_of(machine), versions[VERSION]
+        newest_format = versions.get(TERMS_FORMAT_2, 0) + 1
         if self.terms is None:
-            return first_terms(code)
+            return first_terms(code, newest_format)
         if lowest != code.version:
             return None
-        name = next_terms(self.standing, code, others, newest_format=versions[TERMS_FORMAT_2] + 1)
+        name = next_terms(self.standing, code, others, newest_format)
         if name is None or not counts(Offer(name, lowest), self.standing, machine.cluster_version):
             return None
         return name
