@@ -30,6 +30,7 @@ from tests.campaigns.programs.edits import edits
 from tests.campaigns.programs.errands import errands
 from tests.campaigns.programs.founders import founders
 from tests.campaigns.programs.gateway import gateway
+from tests.campaigns.programs.heartbeats import heartbeats
 from tests.campaigns.programs.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.programs.identities import identities
 from tests.campaigns.programs.journal import declared_journal, journal
@@ -65,7 +66,7 @@ PROGRAMS = {
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
         *(journal, declared_journal, rollout, edits, raw_rollout, replaced_clock),
-        *(barriers, groups, updates, views, repairs, undos, errands, disasters, founders),
+        *(barriers, groups, updates, views, repairs, undos, errands, heartbeats, disasters, founders),
         *(
             examples.cashier,
             examples.worker,
@@ -87,7 +88,7 @@ CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"
 CHANGES |= {"wrong_clock": {"drift": 0, "clocks": 0}, "replaced_clock": {"drift": 0, "clocks": 0}}
 CHANGES |= {"disasters": {"drift": 0, "clocks": 0, "bit-rot": 0}}
 """The jump needs clocks that do not go back between restores, and a rescue needs an intact disk."""
-CHANGES |= {"founders": {"bit-rot": 0}}
+CHANGES |= {"founders": {"bit-rot": 0}, "heartbeats": {"bit-rot": 0}}
 
 
 async def quietly(program, world, work_s=WORK_S):

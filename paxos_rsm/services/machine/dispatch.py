@@ -157,7 +157,10 @@ class Dispatcher:
         if terms is not None and earlier_terms is not None and terms.format != earlier_terms.format:
             self._steps.begin_new_format()
         earlier_frames = self._local.deadline_frames.count(at)
+        earlier_ms = machine.time_ms
         SimpleVersionedMachine.time_out(machine, timeouts, at)
+        if self._due_commands is not None:
+            self._due_commands.note_gap(machine, machine.time_ms - earlier_ms)
         if any(timer == CLOCK for timer, _ in timeouts):
             self._deadlines.run_if_due(machine, terms, at, earlier_frames)
         if self._due_commands is not None and terms is not None and terms.undoes_exceptions:

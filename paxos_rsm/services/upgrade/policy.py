@@ -7,10 +7,11 @@
     blockage       finds the snapshot for a member that cannot take its next slot
     pause_clock    limits a pause
     obstacles      tells the operator what the upgrade waits for
+    stalls         keeps a stalled log from expiring timeouts
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from paxos_rsm.machines.frames import FrameOutcome
 from paxos_rsm.machines.pausing import LoggedTerms
@@ -24,6 +25,7 @@ from paxos_rsm.services.upgrade.departures import Departures
 from paxos_rsm.services.upgrade.obstacles import SOURCES_DIFFER, Obstacles, running_tasks, why_new
 from paxos_rsm.services.upgrade.pause_clock import PauseClock
 from paxos_rsm.services.upgrade.preparations import Preparations
+from paxos_rsm.services.upgrade.stalls import Stalls
 from paxos_rsm.slot_log.codec.frames import frames_in, timeouts_frame
 from paxos_rsm.slot_log.replica.checks.comparison import EQUAL, Difference
 from paxos_rsm.slot_log.replica.policy import Obstacle, RawPolicy, ReplicaParts
@@ -70,6 +72,7 @@ class ServicePolicy(RawPolicy):
         self._clock = PauseClock(settings.pause_timeout_ms)
         self._preparations = Preparations(node.me, terms)
         self._departures = Departures(node, peers)
+        self._stalls = Stalls(node, notices)
         self._blockage: Blockage | None = None
         self._converting: dict[NodeId, MemberCode] = {}
         """The new peers that are too busy to keep their connections."""
@@ -213,6 +216,7 @@ class ServicePolicy(RawPolicy):
     def tick(self, ticks: int, *, snapshots_fail: bool) -> bool:
         """Raises MachineFailed if no member can execute the log."""
         self._snapshots_fail = snapshots_fail
+        self._stalls.tick(is_serving=self.phase is ServicePhase.SERVING)
         self._find_converting_peers()
         members = self._members()
         if members is None:
@@ -311,14 +315,26 @@ class ServicePolicy(RawPolicy):
 
     @property
     def needs_turn(self) -> bool:
-        return self._has_news or (self._holds_frames and not self._has_backlog_after_undo())
+        return self._has_news or (self._holds_frames and not self._must_hold_frames())
+
+    def propose(self, frames: Sequence[bytes]) -> int:
+        self._stalls.note_frames(frames)
+        return self.node.propose(frames)
+
+    def intercept(self, forwarded: Sequence[bytes]) -> bool:
+        self._stalls.note_frames(forwarded)
+        return False
 
     def release_frames(self) -> None:
-        """Each slot may cost every member an undo. So after one, the leader proposes only one slot at a time."""
-        holds = self._has_backlog_after_undo()
+        self._stalls.end_if_over()
+        holds = self._must_hold_frames()
         if holds or self._holds_frames:
             self._holds_frames = holds
             self.node.hold_frames(holds)
+
+    def _must_hold_frames(self) -> bool:
+        """Each slot may cost every member an undo. So after one, the leader proposes only one slot at a time."""
+        return self._has_backlog_after_undo() or self._stalls.holds_frames
 
     def _has_backlog_after_undo(self) -> bool:
         """Whether the last slot that this leader has applied needed an undo, and it has proposed further ones."""

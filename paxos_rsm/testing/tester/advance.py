@@ -81,6 +81,8 @@ class TimeAdvance:
             self._log(commands_text(commands), notice)
         elif (task_call := self._agenda.first_task_call()) and task_call.due_ms == time_ms:
             self._log(f"the time of the task {task_call.method}", notice)
+        elif time_ms < self._end_ms and self._agenda.has_timeouts():  # the leader logs many times for them
+            self._log("on_deadline", notice)
         else:
             self._instances.apply_slot("on_deadline", notice)
         self._has_logged_end = time_ms >= self._end_ms

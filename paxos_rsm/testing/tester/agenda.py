@@ -28,6 +28,11 @@ class Agenda:
             return 0
         return sum(map(len, self._schedule.queues(self._machine).calls.values()))
 
+    def has_timeouts(self) -> bool:
+        if self._schedule is None:
+            return False
+        return self._schedule.queues(self._machine).shortest_tolerance_ms() is not None
+
     def count_due(self) -> int:
         return sum(1 for queue in (COMMANDS, *self.tasks) for _ in self._due(queue, self._machine.time_ms))
 

@@ -41,6 +41,8 @@ class ModelCall:
     key: str
     due_ms: int
     habit: str
+    is_timeout: bool
+    """Whether an outage may delay it."""
     has_run: bool = False
     """Whether it has rung, or its result has counted."""
     is_prevented: bool = False
@@ -136,7 +138,7 @@ class ErrandsModel:
 
     def _note_plan(self, time_ms, method, name, key, after_ms, habit):
         self.require(name not in self.calls, "a command takes effect once", name)
-        self.calls[name] = ModelCall(name, method, key, time_ms + after_ms, habit)
+        self.calls[name] = ModelCall(name, method, key, time_ms + after_ms, habit, bool(key and after_ms))
         if key:
             self.require(not self._must_hold(method, key), "a key names one call", name)
             self._holders[method, key] = self.calls[name]
@@ -149,7 +151,7 @@ class ErrandsModel:
         if method == SEND and attempts:
             self._reached("a begun task that stays")
             return
-        call.due_ms = time_ms + after_ms
+        call.due_ms, call.is_timeout = time_ms + after_ms, bool(after_ms)
         self._ids.pop(call.name, None)  # only an earlier cluster can have used it
 
     def _note_cancel(self, time_ms, method, key, has_prevented, attempts):
@@ -176,7 +178,7 @@ class ErrandsModel:
         if call.habit == FAILS_ONCE and time_ms >= call.due_ms + 5000:
             self._reached("a retried command")
         for other in self.open_calls():
-            if other.method == RING and not other.may_fail:
+            if other.method == RING and not other.may_fail and not other.is_timeout:
                 self.require(other.due_ms >= call.due_ms, "commands run in the order of their times", name)
 
     def _note_count(self, time_ms, name, call_id, attempt):

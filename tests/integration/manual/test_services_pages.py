@@ -9,13 +9,14 @@ import httpx
 import jwt
 import pytest
 
-from paxos_rsm.testing import PortHolder
+from paxos_rsm.grpcio import ServiceMachine, scheduled
+from paxos_rsm.testing import PortHolder, ServiceTester
 from tests.integration.manual.bank_folder import edit, steps, text_of, write_bank
 from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import ROOT
-from tests.support.protos import generate
+from tests.support.protos import compiled, generate
 
 pytestmark = pytest.mark.manual
 
@@ -206,9 +207,26 @@ def follow_background_work(reader):
 
     reader.follow("background-work", end="Two seconds later")
     eventually(lambda: "eve" in state()["accounts"], "gift")
-    reader.follow("background-work", "Two seconds later")
+    reader.follow("background-work", "Two seconds later", "## Expire what has gone silent")
+    reader.follow("background-work", "## Call another system")
     eventually(lambda: not state().keys() & {"send", "move"}, "end of all calls")
     assert "warning" not in reader.cluster_output.read_text()
+
+
+def test_the_heartbeat_of_the_page_on_background_work():
+    [methods] = steps("background-work", "## Expire what has gone silent", "## Call another system")
+    proto = 'syntax = "proto3"; package roll; service Roll { rpc Heartbeat(Beat) returns (Beat); }'
+    stubs = compiled("roll", proto + " message Beat { string name = 1; }")
+    names = {"__name__": __name__, "ServiceMachine": ServiceMachine, "scheduled": scheduled, "stubs": stubs}
+    exec(
+        f"class Roll(ServiceMachine, stubs.RollServicer):\n    workers: set[str] = set()\n{methods.text}",
+        names,
+    )
+    tester = ServiceTester(names["Roll"])
+    for name in ["dead", *["live"] * 4]:
+        stubs.RollStub(tester.channel()).Heartbeat(stubs.roll__pb2.Beat(name=name))
+        tester.advance(10)
+    assert tester.machine.workers == {"live"}
 
 
 def follow_streams(reader):

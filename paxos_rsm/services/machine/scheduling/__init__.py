@@ -8,5 +8,6 @@ threads. ``services/tasks/`` runs the attempts. Each module imports only those b
     repetitions     keeps one pending call for each method with ``every``
     schedule        what ``schedule`` and ``cancel`` do in a command
     queues          keeps the pending calls sorted by their times
+    timeouts        says which calls are timeouts, and how an outage restarts them
     decorators      ``@scheduled`` and ``@task``
 """

@@ -21,6 +21,7 @@ from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.scheduling import repetitions
 from paxos_rsm.services.machine.scheduling.queues import COMMANDS, QueuedCall
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
+from paxos_rsm.services.machine.scheduling.timeouts import RESTART_MS_MAX, restarted
 from paxos_rsm.services.machine.sources import StepInputs
 from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.steps import Steps
@@ -60,14 +61,22 @@ class DueCommands:
         """Returns the timers that make the leader log the next time that a call needs. The ID of one is that time."""
         schedule = self._schedule
         timers = repetitions.cron_timers(machine, schedule)
-        first = next(schedule.queues(machine).in_order(COMMANDS), None)
-        next_ms = machine.time_ms + 1
+        queues, now_ms = schedule.queues(machine), machine.time_ms
+        times_ms = [call.due_ms for call in islice(queues.in_order(COMMANDS), 1)]
         if repetitions.outdated_methods(machine, schedule):
-            timers.append(OneShot(next_ms, 0, next_ms))
-        elif first is not None:
-            due_ms = max(first.due_ms, next_ms)
+            times_ms.append(now_ms)
+        if (tolerance_ms := queues.shortest_tolerance_ms()) is not None:
+            times_ms.append(now_ms + tolerance_ms // 2)
+        if times_ms:
+            due_ms = max(min(times_ms), now_ms + 1)
             timers.append(OneShot(due_ms, 0, due_ms))
         return timers
+
+    def note_gap(self, machine: Any, gap_ms: int) -> None:
+        """Call this with the distance between two logged times, before anything that is due runs."""
+        tolerance_ms = self._schedule.queues(machine).shortest_tolerance_ms()
+        if tolerance_ms is not None and gap_ms > tolerance_ms:
+            self._steps.execute(machine, _restart_timeouts, (self._schedule, gap_ms))
 
     def time_out(
         self, machine: Any, timeouts: Sequence[Timeout], frame: FramePlace, *, has_new_terms: bool
@@ -191,6 +200,16 @@ def _retry_later(
     delay_ms = RETRY_MS[min(attempts, len(RETRY_MS)) - 1]
     entry.update(due_ms=(time_ms // delay_ms + 2) * delay_ms, attempts=attempts, error=error)
     queues.insert(call.method, call.key, entry)
+
+
+def _restart_timeouts(machine: Any, inputs: StepInputs, schedule: CallSchedule, gap_ms: int) -> None:
+    time_ms, _, _ = inputs
+    queues = schedule.queues(machine)
+    for call in queues.all_due(time_ms + RESTART_MS_MAX):
+        entry = restarted(queues.calls[call.method][call.key], time_ms, gap_ms)
+        if entry is not None:
+            queues.remove(call.method, call.key)
+            queues.insert(call.method, call.key, entry)
 
 
 def _retry_failed_now(machine: Any, inputs: StepInputs, schedule: CallSchedule) -> None:

@@ -7,9 +7,10 @@ from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
-from sortedcontainers import SortedKeyList
+from sortedcontainers import SortedKeyList, SortedList
 
 from paxos_rsm.services.machine.scheduling.decorators import NEVER_MS, ScheduledMethod
+from paxos_rsm.services.machine.scheduling.timeouts import duration_ms_of, tolerance_ms
 
 COMMANDS = ""
 """The name of the queue that all scheduled commands share. Each task has a queue with its own name."""
@@ -44,6 +45,8 @@ class CallQueues:
         self.latest_errors: dict[str, str] = {}
         """By method, the error of one of those calls. It may differ between members."""
         self._methods = methods
+        self._durations_ms = SortedList()
+        """Those of the timeouts."""
         self._begun_keys: dict[tuple[str, UUID], Hashable] = {}
         self._queues = {COMMANDS: SortedKeyList(key=itemgetter(0, 1))}
         for name, method in methods.items():
@@ -52,7 +55,7 @@ class CallQueues:
             )
             self._queues[name].update(_place_of(name, key, entry) for key, entry in self.calls[name].items())
             for key, entry in self.calls[name].items():
-                self._note_attempts(name, key, entry)
+                self._add_to_indexes(name, key, entry)
 
     def insert(self, method: str, key: Hashable, entry: CallEntry) -> None:
         """Adds a call under a free key, behind those that have the same time."""
@@ -65,20 +68,24 @@ class CallQueues:
             entry["turn"] = previous.turn + 1
         self.calls[method][key] = entry
         queue.add(_place_of(method, key, entry))
-        self._note_attempts(method, key, entry)
+        self._add_to_indexes(method, key, entry)
 
     def remove(self, method: str, key: Hashable) -> CallEntry | None:
         entry = self.calls[method].pop(key, None)
         if entry is None:
             return None
         self._queues[method].remove(_place_of(method, key, entry))
+        if duration_ms := duration_ms_of(entry):
+            self._durations_ms.remove(duration_ms)
         if has_begun(entry):
             self._begun_keys.pop((method, entry["id"]), None)
         if self._is_failing(method, entry):
             self.failing[method] -= 1
         return entry
 
-    def _note_attempts(self, method: str, key: Hashable, entry: CallEntry) -> None:
+    def _add_to_indexes(self, method: str, key: Hashable, entry: CallEntry) -> None:
+        if duration_ms := duration_ms_of(entry):
+            self._durations_ms.add(duration_ms)
         if has_begun(entry):
             self._begun_keys[method, entry["id"]] = key
         if self._is_failing(method, entry):
@@ -94,6 +101,10 @@ class CallQueues:
         if entry.get("running"):
             failures -= 1
         return failures >= FAILING_ATTEMPTS
+
+    def shortest_tolerance_ms(self) -> int | None:
+        """Returns the longest outage that restarts no timeout, or None if no timeout is pending."""
+        return tolerance_ms(self._durations_ms[0]) if self._durations_ms else None
 
     def has(self, call: QueuedCall) -> bool:
         """Whether this call is still pending, and has not moved."""
@@ -112,6 +123,11 @@ class CallQueues:
         """Like :meth:`in_order`, up to that time."""
         calls: Iterator[QueuedCall] = self._queues[queue].irange_key(max_key=(time_ms, inf))
         return calls
+
+    def all_due(self, time_ms: int) -> list[QueuedCall]:
+        """Like :meth:`due`, for one queue after the other."""
+        tasks = [name for name, method in self._methods.items() if method.is_task]
+        return [call for queue in (COMMANDS, *tasks) for call in self.due(queue, time_ms)]
 
 
 def has_begun(entry: CallEntry) -> bool:

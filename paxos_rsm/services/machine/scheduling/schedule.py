@@ -5,6 +5,7 @@ from typing import Any, cast
 from uuid import UUID
 
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.upgrade import FORMAT
 from paxos_rsm.services.machine.scheduling.decorators import CallOrder, ScheduledMethod, TaskMethod
 from paxos_rsm.services.machine.scheduling.queues import CallEntry, CallQueues, has_begun
 from paxos_rsm.services.state.declared.classes import StateClasses
@@ -60,6 +61,8 @@ class CallSchedule:
         name, key, args, at_ms, after_ms = copy_order(self.classes, order)
         method, queues, now_ms = self.methods[name], self.queues(service), service.time_ms
         entry: CallEntry = {"due_ms": max(at_ms, now_ms + after_ms), "args": args}
+        if key is not None and after_ms and not at_ms and RUNNING.format >= FORMAT:
+            entry["after_ms"] = after_ms
 
         earlier = None if key is None else queues.calls[name].get(key)
         if earlier is not None:

@@ -5,6 +5,8 @@ The attribute is a dict from the key of a call to its *entry*, in a permanent fo
     due_ms     the logged time from which it may run
     args       its arguments, by name
     turn       orders the calls that have the same time; missing for the first
+    after_ms   of a timeout: the ``after`` with which it was scheduled
+    restarts   of a timeout: how often an outage has restarted it
     every      of the call with the key None: the method's ``every`` when it was made
     since_ms   of that call, until the leader has logged the first time of the cron expression after this one
     id         of a task: the UUID that all its attempts get
@@ -33,7 +35,8 @@ from paxos_rsm.services.state.declared.document import StateDocument
 from paxos_rsm.services.state.declared.records import class_attributes, may_change
 from paxos_rsm.services.state.declared.shape import SERVICE
 
-_COMMON_FIELDS: dict[str, type] = {"due_ms": int, "turn": int, "attempts": int, "error": str}
+_TIME_FIELDS: dict[str, type] = {"due_ms": int, "turn": int, "after_ms": int, "restarts": int}
+_COMMON_FIELDS = _TIME_FIELDS | {"attempts": int, "error": str}
 _COMMAND_FIELDS = _COMMON_FIELDS | {"every": str, "since_ms": int}
 _TASK_FIELDS = _COMMON_FIELDS | {"id": UUID, "running": bool, "cancelled": bool}
 """Each kind ignores the other's fields. So a cancelled task must not become a scheduled command, which would run."""

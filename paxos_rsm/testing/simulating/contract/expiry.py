@@ -14,7 +14,12 @@ from paxos_rsm.testing.engine.another_day import another_day
 from paxos_rsm.testing.simulating.contract.dump_record import dump_to_compare, dumps_remark
 from paxos_rsm.testing.simulating.contract.guarded import NOTICE_MS
 from paxos_rsm.testing.simulating.contract.member_stand_in import MemberStandIn, ReportedTimer
-from paxos_rsm.testing.simulating.contract.pending_calls import attempt_tasks, call_times, forget_undos
+from paxos_rsm.testing.simulating.contract.pending_calls import (
+    attempt_tasks,
+    call_times,
+    forget_undos,
+    hide_jump,
+)
 
 HORIZON_MS = NOTICE_MS + 400 * 86_400_000
 """Later deadlines never expire. They may stand for "never", and a correct machine need not handle such a time."""
@@ -69,6 +74,7 @@ def expire(members: Sequence[MemberStandIn], at: Position, rnd: Random, delay_ms
         # Any member may be the leader, and propose the timeouts as its own machine has reported them.
         of_leader = rnd.choice((running, own))
         timeouts = [of_leader[number].timeout for number in expired if number in own]
+        hide_jump(member.machine, now_ms)
         day = nullcontext() if member is first else another_day()
         with day:
             member.time_out(_due_by(now_ms, stopped), timeouts, at)

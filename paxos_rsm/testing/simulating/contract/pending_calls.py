@@ -48,6 +48,13 @@ def forget_undos(machine: StateMachine) -> None:
         parts_of(service).steps.undone_in.clear()
 
 
+def hide_jump(machine: StateMachine, time_ms: int) -> None:
+    """Call this before the machine gets that time. It would take the jump for an outage, and restart its timeouts."""
+    schedule, service = wrapped_schedule(machine), interfaces_of(machine).original
+    if schedule is not None and isinstance(service, ServiceMachine):
+        service.time_ms = max(service.time_ms, time_ms)
+
+
 def attempt_tasks(machines: Sequence[StateMachine], at: Position, rnd: Random) -> None:
     """Begins some due calls of each task, and gives all machines the same outcomes."""
     first, *others = machines

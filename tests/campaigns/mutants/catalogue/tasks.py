@@ -4,6 +4,7 @@ from tests.campaigns.mutants.mutant import Mutant
 
 ONCE = "each scheduled call and each result of a task takes effect once"
 CANCEL = "cancel tells whether it has prevented the call"
+LIVE = "a worker that keeps sending heartbeats never expires"
 SCHEDULING = "services.machine.scheduling"
 RUNNER = "services.tasks.runner:TaskRunner"
 TESTS = "tests/unit/services/scheduling/test_task_runner.py"
@@ -133,5 +134,32 @@ TASKS = (
         rule="no attempt begins under a hold",
         why="the rehearsal of a restore reaches real customers",
         program="errands",
+    ),
+    Mutant(
+        name="outage-restarts-no-timeout",
+        at=f"{SCHEDULING}.due_commands:DueCommands.note_gap",
+        old="gap_ms > tolerance_ms:",
+        new="False:",
+        rule=LIVE,
+        why="after an outage, overdue timeouts run before the heartbeats that have waited",
+        program="heartbeats",
+    ),
+    Mutant(
+        name="stalled-log-leaves-no-gap",
+        at="services.upgrade.stalls:Stalls.end_if_over",
+        old="if probe.delays_work:",
+        new="if False:",
+        rule=LIVE,
+        why="the times from a stall of the disks are logged one by one, so the service sees no outage",
+        program="heartbeats",
+    ),
+    Mutant(
+        name="idle-service-seems-away",
+        at=f"{SCHEDULING}.due_commands:DueCommands.timers",
+        old="times_ms.append(now_ms + tolerance_ms // 2)",
+        new="pass",
+        rule="without an outage, a timeout is on time",
+        why="the leader logs no time between two calls, and each such gap restarts the timeouts",
+        program="heartbeats",
     ),
 )

@@ -103,7 +103,8 @@ def test_a_key_moves_and_cancels_one_call_of_one_method(log):
     log.do("self.note.schedule('a', key=('k', 1)), self.stamp.schedule(key=('k', 1))")
     log.do("self.note.schedule('a', after=5, key=('k', 1))")
     assert log.do("self.stamp.cancel(('k', 1)), self.stamp.cancel(('k', 1))") == "(True, False)"
-    log.advance(4999)
+    for passed_ms in (2000, 2000, 999):  # a longer gap would be an outage
+        log.advance(passed_ms)
     assert log.seen == []
     log.advance(1)
     assert (log.seen, log.do("self.note.cancel(('k', 1))")) == (["a"], "False")
