@@ -81,6 +81,8 @@ class Hosting:
         """Whether the directory has had this program since release 0.12.0 ran there. The start sets it."""
         self.gates: Gates | None = None
         """None unless the machine is a raw one. The start sets it."""
+        self.objections: Sequence[str] = ()
+        """Why a cluster must not begin to run this code. :meth:`adopt` sets it."""
 
     # ---- the start -----------------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 """Chooses what differs between the kinds of state machine: a server's ``Hosting``, and a replica's ``Policy``.
 
-It imports ``services`` and ``objects`` only for a machine of that kind.
+It imports ``services`` and ``objects`` only for a machine that may be of that kind.
 """
 
 from paxos_rsm.calls.hosting import Hosting, StoreHosting
@@ -9,6 +9,13 @@ from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.pausing import PausingStateMachine
 from paxos_rsm.slot_log.replica.policy import Policy, RawPolicy, ReplicaParts, StorePolicy
 from paxos_rsm.store.machine.machine import KeyValueMachine
+
+
+def prepare_for_service() -> None:
+    """Call this before the import of a user's class that may turn out to be a service."""
+    from paxos_rsm.services.machine.sources import redirect_early
+
+    redirect_early()
 
 
 def hosting_of(machine: StateMachine) -> Hosting:

@@ -39,8 +39,8 @@ TIMED_UUID = (
     "makes a UUID from the clock and from values of its process, which differ between members. Use uuid4"
 )
 CAPTURED = (
-    "draws random values through a function that it stored before the service was created, as in a default. Call "
-    "the function by its name instead, as in `lambda: random.random()`"
+    "draws random values through a function that its module stored too early, as in a default. Import "
+    "paxos_rsm.grpcio before that module"
 )
 WAIT = "waits, which blocks its member. Let a query wait with context.retry_on_change(), or use @scheduled"
 RANDOM = "draws random values. In a raw state machine, derive them from `at`"
@@ -200,7 +200,7 @@ def _cause_in_step(frame: FrameType, function: Any, cause: str) -> str | None:
     while caller is not None and caller.f_globals.get("__name__") == "random":
         caller = caller.f_back
     if caller is not None and caller.f_globals.get("__name__") == SOURCES_MODULE:
-        return None  # the step has seeded the global generator
+        return None  # a stand-in follows the terms of format 3
     return CAPTURED
 
 

@@ -9,9 +9,10 @@ from itertools import pairwise
 from types import CodeType, FunctionType, MappingProxyType
 from typing import Any
 
+from paxos_rsm.machines.user_code.named_values import named_values
 from paxos_rsm.objects.codec.instances import attributes_in, is_frozen
 from paxos_rsm.objects.codec.records import RecordNode
-from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.definition import Definition, definition_of
 from paxos_rsm.objects.state.locations import Locator
 from paxos_rsm.objects.state.moves import check_copies
 from paxos_rsm.objects.state.source_code import functions_in, with_inner
@@ -30,6 +31,18 @@ def object_to_lost_changes(replicated: Any) -> None:
     definition.object_to(*_lost_in_initial_records(replicated))
     definition.object_to(*_users_of_dict(definition.cls))
     definition.object_to(*_unstored_attributes(replicated))
+    definition.object_to(*_global_counters(definition))
+
+
+def _global_counters(definition: Definition) -> Iterator[str]:
+    """Only the leader runs a command, so the other values of its process are harmless."""
+    cls = definition.cls
+    commands = [each.function for each in definition.methods.values() if each.is_command]
+    nodes = [node for root in definition.nodes.values() for node, _ in root.walk()]
+    records = [each.cls for each in nodes if isinstance(each, RecordNode)]
+    for each in named_values(cls, commands, records, state=definition.nodes):
+        if each.is_counter:
+            yield f"{each.use}, which starts again in each process. Make it an attribute of {cls.__name__}"
 
 
 def _unstored_attributes(replicated: Any) -> Iterator[str]:

@@ -18,7 +18,8 @@
     deadlines         decides when ``on_deadline`` runs
     undo              takes back the changes of a failed call, with what ``undo_log`` has kept
     query_check       keeps a query from changing a declared state
-    sources           gives each step its logged clock and random values
+    sources           gives each step its logged clock and random values, and ``timed_uuids`` its UUIDs
+    sorted_maps       gives protobuf's maps an order
     receipts          the results of keyed commands, for their retries
     context           what a method sees of its call
     streams           turns a generator into a series of queries

@@ -36,7 +36,6 @@ def check_class(cls: Any, machine_class: type) -> None:
     _check_reserved_names(cls, machine_class)
     _check_not_async(cls, methods)
     check_on_deadline(cls)
-    _check_maps(cls, schema)
     _check_settings(cls)
     _check_retired_names(cls, schema)
 
@@ -115,15 +114,6 @@ def _check_not_async(cls: type, methods: Collection[UserMethod]) -> None:
 
 def _is_async(code: object) -> bool:
     return iscoroutinefunction(code) or isasyncgenfunction(code)
-
-
-def _check_maps(cls: Any, schema: ServiceSchema) -> None:
-    maps = schema.maps_in_commands()
-    if not maps.issubset(cls.unordered_maps):
-        raise TypeError(
-            "a protobuf map iterates in a different order on each member. Use sorted() wherever you iterate or copy "
-            f"one, and confirm that with unordered_maps = {sorted(maps)}"
-        )
 
 
 def _check_settings(cls: Any) -> None:

@@ -22,7 +22,8 @@ from paxos_rsm.services.machine.receipts import Receipts
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
 from paxos_rsm.services.machine.service import OwnVersion
 from paxos_rsm.services.machine.snapshots import Snapshots
-from paxos_rsm.services.machine.sources import LoggedSources, redirect_sources
+from paxos_rsm.services.machine.sorted_maps import sort_maps_for
+from paxos_rsm.services.machine.sources import LoggedSources, redirect_early, redirect_sources
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.machine.undo_log import UndoLog
 from paxos_rsm.services.machine.upgrades import Upgrades
@@ -52,7 +53,9 @@ class ServiceParts:
     """None unless a method has ``@scheduled`` or ``@task``."""
 
 
-sort_maps_in_any()  # already here, because the user's module may pack a constant
+# Already here, because the user's module may pack a constant, or keep a function of `random`.
+sort_maps_in_any()
+redirect_early()
 
 
 class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine):
@@ -79,8 +82,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
 
     metadata_keys: Collection[str] = ()
     """The metadata of plain gRPC calls that methods see, besides ``idempotency-key``. It is written to the log."""
-    unordered_maps: Collection[str] = ()
-    """The map fields in commands. List one to confirm that nothing depends on its order, which differs by process."""
+    unordered_maps: Collection[str] = ()  # has no effect, but old logs need the classes that set it unchanged
     fatal_errors: tuple[type[Exception], ...] = (MemoryError, OSError, RecursionError, ImportError)
     """Exceptions that other members may not meet. In a command, they stop this member, as in any raw machine."""
     undo_exceptions: bool = True
@@ -145,6 +147,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
         receipts = Receipts()
         sources = LoggedSources()
         redirect_sources()
+        sort_maps_for(cls)
         undo_log = None if declaration is None else UndoLog(declaration, local)
         steps = Steps(upgrades, sources, undo_log, local)
         deadlines = ServiceDeadlines(steps)

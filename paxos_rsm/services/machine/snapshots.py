@@ -19,6 +19,7 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import RAISED_IN, Position, require_known_version
 from paxos_rsm.machines.seeds import SecretSeed
 from paxos_rsm.machines.slices import Slices, cut
+from paxos_rsm.machines.upgrade import FORMAT
 from paxos_rsm.machines.version_floor import FIRST_VERSION
 from paxos_rsm.services.machine.context import uuids_of
 from paxos_rsm.services.machine.deadlines import ServiceDeadlines
@@ -158,7 +159,11 @@ class Snapshots:
     def _run_conversion(self, machine: UsersService, conversion: Callable[[], T]) -> T:
         """Gives a migration its values. All members migrate the same state, with the same time and seed."""
         uuids = uuids_of(self._sources.seed, b"migrate", Position(0, 0), machine.time_ms)
-        return run_as((machine, uuids), partial(self._sources.run_conversion, machine.time_ms, conversion))
+        terms = self._upgrades.terms
+        terms_format = FORMAT if terms is None else terms.format
+        return run_as(
+            (machine, uuids), self._sources.run_conversion, machine.time_ms, terms_format, conversion
+        )
 
     def _pieces(self, machine: UsersService) -> Iterator[bytes]:
         """Captures a whole snapshot in this process."""

@@ -1,31 +1,36 @@
-"""Gives each step of a service the same time and the same random values on every member (terms of format 3).
+"""Gives each step of a service the same time and the same random values on every member (terms from format 3 on).
 
 In a step, Python's wall clocks stand still at the logged time, and ``os.urandom`` and the functions of ``random``
-derive their values from the seed. That covers all that is built on them, such as ``uuid.uuid4`` and ``secrets``. Other
-code gets real values. This takes three tricks, which no other module of a server plays:
+derive their values from the seed. That covers all that is built on them, such as ``uuid.uuid4`` and ``secrets``. Format
+4 adds the time-ordered UUIDs. Other code gets real values. This takes three tricks:
 
 1. time-machine redirects the clocks. Only compiled code reaches the function in ``default_factory=datetime.now``.
 2. Stand-ins replace the functions that draw, in all loaded modules, because of ``from random import choice``.
 3. The module names on the stack tell whether an import or a log record asks. Members differ in those.
 
-A process has none of them until it creates a service.
+The first stand-ins are in place before the user's modules are imported, which may keep one in a default. They act from
+format 4 on, because release 0.13.0 gave such a default real values. Creating a service adds all the rest.
 
-Invariant: what one step reads or draws changes nothing for a later one, and reading the clock changes nothing at all.
+Invariant: what one step reads or draws changes nothing for a later one.
 """
 
 import datetime
 import operator
 import os
+import pkgutil
 import random
 import sys
 import time
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterator
 from functools import cache, partial, update_wrapper
 from hashlib import shake_256
-from types import BuiltinFunctionType, FrameType, ModuleType
+from types import BuiltinFunctionType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias, TypeVar
 
 from paxos_rsm.machines.seeds import SEED_BYTES
+from paxos_rsm.machines.upgrade import FORMAT, THIRD_FORMAT
+from paxos_rsm.services.machine import timed_uuids
 from paxos_rsm.util.contexts import run_isolated
 from paxos_rsm.util.running import RUNNING
 
@@ -35,11 +40,15 @@ StepInputs: TypeAlias = tuple[int, bytes, int]
 """All that a step gets from the log besides its call: the machine's ``time_ms``, the seed, and its own ``time_us``."""
 
 STANDSTILL_S = 10
-"""Seconds after which a step's clock moves again. Otherwise a loop that waits for it would block at every start."""
+"""Seconds that a step waits before its clock moves. Otherwise a loop that waits for it would block at every start."""
+READING_NS = 10_000
+"""From format 4 on, a step has waited for its sleeps, and this long for each reading. Real time differs by member."""
+TIMED_UUIDS = ("uuid1", "uuid6", "uuid7")
 REAL_BELOW = ("importlib.", "logging.", "loguru._handler.", "opentelemetry.sdk.", "structlog.")
 """The modules below which all code gets real values, even the user's: a module's body, or a filter of log records."""
 OBSERVERS = ("loguru.", "opentelemetry.", "prometheus_client.", "sentry_sdk.")
 """The packages that get real values themselves. The user's code below them does not, because they have decorators."""
+GLOBAL_GENERATOR: random.Random = random.getstate.__self__  # type: ignore[attr-defined]
 
 
 class LoggedSources:
@@ -59,16 +68,20 @@ class LoggedSources:
         self.last_us = time_us
         return time_ms, self.seed, time_us
 
-    def run_conversion(self, time_ms: int, conversion: Callable[[], T]) -> T:
-        """Runs a migration. It may run twice or be discarded, so it leaves no trace here.
+    def run_conversion(self, time_ms: int, terms_format: int, conversion: Callable[[], T]) -> T:
+        """Runs a migration, under the format of the state that it converts. It leaves no trace here.
 
-        Its clock never moves, because a large state takes long. A state from before format 3 has no seed. Its
-        values are then really random, so the members refuse a migration that stores one.
+        It may run twice or be discarded. Its clock never moves, because a large state takes long. A state from before
+        format 3 has no seed. Its values are then really random, so the members refuse a migration that stores one.
         """
         seed = self.seed or os.urandom(SEED_BYTES)
         time_us = max(self.last_us + 1, 1000 * time_ms)
         values = StepValues(seed + b" migrate", time_us, standstill_s=float("inf"))
-        return run_step(values, conversion)
+        outer_format, RUNNING.format = RUNNING.format, terms_format
+        try:
+            return run_step(values, conversion)
+        finally:
+            RUNNING.format = outer_format
 
 
 def run_step(inputs: "StepInputs | StepValues", function: Callable[..., T], *arguments: Any) -> T:
@@ -96,18 +109,36 @@ class StepValues:
         self._time_us = time_us
         self._standstill_s = standstill_s
         self._first_read_at: float | None = None
+        self._waited_ns = 0
         self._draws = 0
+        self._timed_uuids = 0
         self._new_generators = 0
         self._own_generator: random.Random | None = None
+        self._seeded_generator: random.Random | None = None
+        """Replaces the step's own generator after ``random.seed(x)``."""
         self._global_state: tuple[Any, ...] | None = None
         """While the step uses the global generator: the state that this had before."""
 
     def time_ns(self) -> int:
-        now = time.perf_counter()
-        if self._first_read_at is None:
-            self._first_read_at = now
-        overdue_s = max(0, now - self._first_read_at - self._standstill_s)
-        return 1000 * self._time_us + int(1e9 * overdue_s)
+        if RUNNING.format > THIRD_FORMAT:
+            waited_s = self._waited_ns / 1e9
+            self._waited_ns += READING_NS
+        else:
+            now = time.perf_counter()
+            if self._first_read_at is None:
+                self._first_read_at = now
+            waited_s = now - self._first_read_at
+        return 1000 * self._time_us + int(1e9 * max(0, waited_s - self._standstill_s))
+
+    def note_sleep(self, seconds: float) -> None:
+        self._waited_ns += round(1e9 * float(seconds))
+
+    def timed_uuid(self, make: Callable[..., uuid.UUID], /, *arguments: Any, **options: Any) -> uuid.UUID:
+        """``make`` is a function of ``timed_uuids.py``. It shifts no other draw."""
+        earlier = self._timed_uuids
+        self._timed_uuids += 1
+        drawn = int.from_bytes(self._derive(b"UUID %d" % self._timed_uuids, 8))
+        return make(self._time_us, earlier, drawn, *arguments, **options)
 
     def urandom(self, size: int, /) -> bytes:
         if operator.index(size) < 0:
@@ -121,28 +152,32 @@ class StepValues:
         return int.from_bytes(self._derive(b"Random %d" % self._new_generators, 32))
 
     def call_random(self, name: str, *arguments: Any, **options: Any) -> Any:
-        """Runs the function of ``random`` that has this name.
-
-        A step that seeds ``random`` is deterministic already. It then uses the global generator, to which the functions
-        that it has captured in defaults belong.
-        """
+        """Runs the function of ``random`` that has this name. After ``seed``, it gives the values that Python would."""
         if name in ("seed", "setstate"):
             if all(each is None for each in (*arguments[:1], options.get("a"), options.get("state"))):
                 self.close()
                 return None
-            if self._global_state is None:
-                self._global_state = _global_generator().getstate()
+            if self._seeded_generator is None:
+                self._seeded_generator = self._generator_to_seed()
         return getattr(self._generator(), name)(*arguments, **options)
 
+    def _generator_to_seed(self) -> random.Random:
+        """Format 3 takes the global one, from which a task's thread may draw at the same time."""
+        if RUNNING.format > THIRD_FORMAT:
+            return random.Random(0)
+        self._global_state = GLOBAL_GENERATOR.getstate()
+        return GLOBAL_GENERATOR
+
     def close(self) -> None:
-        """Gives the global generator its state back, or later queries would draw the same values on all members."""
+        """Ends the effect of ``seed``, or later queries could draw the same values on all members."""
+        self._seeded_generator = None
         if self._global_state is not None:
-            _global_generator().setstate(self._global_state)
+            GLOBAL_GENERATOR.setstate(self._global_state)
             self._global_state = None
 
     def _generator(self) -> random.Random:
-        if self._global_state is not None:
-            return _global_generator()
+        if self._seeded_generator is not None:
+            return self._seeded_generator
         if self._own_generator is None:
             self._own_generator = random.Random(int.from_bytes(self._derive(b"0", 32)))
         return self._own_generator
@@ -194,44 +229,57 @@ class _Redirection:
     """What this process has redirected. A test's mock is never replaced, so some functions may have to wait."""
 
     def __init__(self) -> None:
-        self.is_complete = False
         self._has_begun = False
-        self._has_clocks = False
+        self._has_functions = False
+        self._time_machine: ModuleType | None = None
+        """The module that redirects the clocks, once it does."""
+
+    @property
+    def has_clocks(self) -> bool:
+        """time-machine looks itself up in ``sys.modules``, from which a test's ``patch.dict`` may have removed it."""
+        return self._time_machine is not None and self._time_machine is sys.modules.get("time_machine")
+
+    def begin_early(self) -> None:
+        if not self._has_begun:
+            _replace_functions(since=FORMAT)
 
     def extend(self) -> None:
         if not self._has_begun:
             self._has_begun = True
-            _global_generator()
             _redirect_new_generators()
             _suspend_steps_in_forks()
-        if not self._has_clocks:
-            self._has_clocks = _redirect_clocks()
-        has_functions = _replace_functions()
-        self.is_complete = self._has_clocks and has_functions
+        if not self.has_clocks:
+            self._time_machine = _redirect_clocks()
+        if not self._has_functions:
+            self._has_functions = _replace_functions(since=0)
 
 
 _REDIRECTION = _Redirection()
 
 
+def redirect_early() -> None:
+    """Call this before the import of a service, whose modules may keep a function in a default or a partial."""
+    _REDIRECTION.begin_early()
+
+
 def redirect_sources() -> None:
     """Lets steps get logged values in this process. Once that has succeeded, it does nothing."""
-    if not _REDIRECTION.is_complete:
-        _REDIRECTION.extend()
+    _REDIRECTION.extend()
 
 
-def _redirect_clocks() -> bool:
-    """Returns False while a test mocks the clock."""
+def _redirect_clocks() -> ModuleType | None:
+    """Returns time-machine, or None while a test mocks the clock."""
     if "time_machine" not in sys.modules and not _are_clocks_built_in():
-        return False  # its import would take a mock for a compiled function, and crash later
+        return None  # its import would take a mock for a compiled function, and crash later
     time_machine = _import_time_machine()
     if time_machine.escape_hatch.is_travelling():
-        return False  # the end of the test's travel would end ours
+        return None  # the end of the test's travel would end ours
     try:
         traveller = time_machine.travel(0).start()
     except RuntimeError:
-        return False  # freezegun is active
+        return None  # freezegun is active
     traveller.time_ns = partial(_time_ns, time_machine.escape_hatch.time.time_ns)
-    return True
+    return time_machine  # type: ignore[no-any-return]
 
 
 def _are_clocks_built_in() -> bool:
@@ -262,54 +310,102 @@ def _time_ns(real: Callable[[], int]) -> int:
 class _StandIn:
     """Replaces a function. Like the original, and unlike a ``def``, it does not become a method in a class."""
 
-    def __init__(self, real: Callable[..., Any], in_step: Callable[..., Any]) -> None:
-        """``in_step`` gets the StepValues before the arguments."""
-        self._real = real
+    def __init__(self, path: str, real: Callable[..., Any], in_step: Callable[..., Any], since: int) -> None:
+        """``in_step`` gets the StepValues before the arguments, under terms of the format ``since`` and later."""
+        self._path = path
+        self.real = real
         self._in_step = in_step
+        self.since = since
         update_wrapper(self, real)
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
-        values = step_values()
+        values = step_values() if RUNNING.format >= self.since else None
         if values is None:
-            return self._real(*arguments, **options)
+            return self.real(*arguments, **options)
         return self._in_step(values, *arguments, **options)
 
     def __getattr__(self, name: str) -> Any:
         """Libraries find the global generator as ``random.random.__self__``."""
-        return getattr(self._real, name)
+        return getattr(self.real, name)
+
+    def __deepcopy__(self, _memo: object) -> "_StandIn":
+        return self
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return getattr, (self._real, "__call__")
+        return pkgutil.resolve_name, (self._path,)
 
 
-def _replace_functions() -> bool:
-    """Puts stand-ins into all loaded modules. Returns False if a test has mocked one of the functions."""
-    functions: list[tuple[Any, Callable[..., Any]]] = [
-        (os.urandom, StepValues.urandom),
-        (time.asctime, partial(_with_default, time.asctime, time.localtime)),
-        (time.ctime, partial(_with_default, time.ctime, time.time)),
-    ]
-    function_names = [name for name in random.__all__ if name.islower()]
-    functions += [(getattr(random, name), partial(_call_random, name)) for name in function_names]
+def _functions_to_replace() -> Iterator[tuple[ModuleType, str, Callable[..., Any], int]]:
+    """Yields the module and the name of each, what a step calls instead, and the first format in which it does."""
+    yield os, "urandom", StepValues.urandom, 0
+    yield time, "asctime", partial(_with_default, _real(time.asctime), time.localtime), 0
+    yield time, "ctime", partial(_with_default, _real(time.ctime), time.time), 0
+    for name in random.__all__:
+        if name.islower():
+            yield random, name, partial(_call_random, name), 0
+    yield time, "sleep", partial(_sleep, _real(time.sleep)), FORMAT
+    for name in TIMED_UUIDS:
+        if hasattr(uuid, name):
+            yield uuid, name, partial(_timed_uuid, getattr(timed_uuids, name)), FORMAT
 
-    stand_ins = {id(real): _StandIn(real, in_step) for real, in_step in functions if _is_original(real)}
+
+def _replace_functions(since: int) -> bool:
+    """Puts stand-ins into all loaded modules, none of which acts before the format ``since``.
+
+    Returns False if a test has mocked one of the functions.
+    """
+    stand_ins = {}
+    is_complete = True
+    for module, name, in_step, first_format in _functions_to_replace():
+        present = getattr(module, name)
+        first_format = max(first_format, since)
+        if type(present) is _StandIn and present.since <= first_format:
+            continue
+        if _is_original(_real(present), module):
+            path = f"{module.__name__}:{name}"
+            stand_ins[id(present)] = _StandIn(path, _real(present), in_step, first_format)
+        else:
+            is_complete = False
     if stand_ins:
         for module in list(sys.modules.values()):
             if type(module) is ModuleType:  # a look at a lazy module would load it
                 names = vars(module)
                 found = [(name, id(value)) for name, value in list(names.items()) if id(value) in stand_ins]
                 names.update({name: stand_ins[identity] for name, identity in found})
-    return all(id(real) in stand_ins or type(real) is _StandIn for real, _ in functions)
+    return is_complete
 
 
-def _is_original(function: object) -> bool:
-    if type(function) is _StandIn:
-        return False
-    return type(function) is BuiltinFunctionType or getattr(function, "__self__", None) is _global_generator()
+def _real(function: Callable[..., Any]) -> Callable[..., Any]:
+    return function.real if type(function) is _StandIn else function
+
+
+def _is_original(function: object, module: ModuleType) -> bool:
+    if type(function) is FunctionType:
+        return function.__globals__ is vars(module)
+    return type(function) is BuiltinFunctionType or getattr(function, "__self__", None) is GLOBAL_GENERATOR
+
+
+def escapes_steps(function: object) -> bool:
+    """Whether a function draws real values in a step, because a module has kept it before there were stand-ins."""
+    if type(function) in (BuiltinFunctionType, MethodType) and function.__self__ is GLOBAL_GENERATOR:  # type: ignore[attr-defined]
+        return True
+    stand_ins = (os.urandom, *(getattr(uuid, name, None) for name in TIMED_UUIDS))
+    return any(type(each) is _StandIn and each.real is function for each in stand_ins)
 
 
 def _call_random(name: str, values: StepValues, /, *arguments: Any, **options: Any) -> Any:
     return values.call_random(name, *arguments, **options)
+
+
+def _timed_uuid(
+    make: Callable[..., uuid.UUID], values: StepValues, /, *arguments: Any, **options: Any
+) -> Any:
+    return values.timed_uuid(make, *arguments, **options)
+
+
+def _sleep(real: Callable[[float], None], values: StepValues, seconds: float, /) -> None:
+    real(seconds)
+    values.note_sleep(seconds)
 
 
 def _with_default(
@@ -317,12 +413,6 @@ def _with_default(
 ) -> str:
     """time-machine leaves out the two functions that format the present time by default."""
     return format_time(now() if at is None else at)
-
-
-@cache
-def _global_generator() -> random.Random:
-    generator: random.Random = random.getstate.__self__  # type: ignore[attr-defined]
-    return generator
 
 
 def _redirect_new_generators() -> None:

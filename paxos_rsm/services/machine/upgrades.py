@@ -17,6 +17,7 @@ from paxos_rsm.machines.pausing import CodeHistory, LoggedTerms
 from paxos_rsm.machines.upgrade import (
     NEW_CODE,
     PAUSES,
+    THIRD_FORMAT,
     Entry,
     Event,
     MemberCode,
@@ -43,6 +44,8 @@ from paxos_rsm.services.state.codec import StateCodec
 from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 
 WORK = WorkEntry()
+FIRST_STATE_BYTES_MAX = 64 << 10
+"""Maximum bytes of the dump that the first terms carry."""
 
 
 def old_log_error(version: int) -> MachineFailed:
@@ -66,6 +69,9 @@ class Upgrades(LoggedTerms):
         """The same, but only while this member executes commands under them."""
         self.old_dump: bytes | None = None
         """While the code is new: the earlier code's dump. Snapshots keep it, so that this code can still start."""
+        self.offers_state = bool(codec.shape)
+        """Whether this member's first terms would carry its state. A hand-written dump may have a host's values."""
+        self.state_names = codec.state_names
 
     def code_of(self, machine: UsersService) -> MemberCode:
         version, oldest = machine.code_version, machine.oldest_compatible_version
@@ -204,7 +210,7 @@ class Upgrades(LoggedTerms):
 
     def _follow_offer(self, machine: UsersService, form: NewForm) -> None:
         offer = _offer_in(form)
-        terms = decode_terms(form.form)
+        terms, first_state = _split(form.form)
         standing = self.standing
         if not counts(offer, standing, machine.cluster_version):
             return
@@ -214,9 +220,28 @@ class Upgrades(LoggedTerms):
         standing = _unless_blocked(standing_after(standing, offer, code, machine.cluster_version))
         if self.terms is None and not terms.name.program and has_default_oldest(machine):
             vars(machine).pop("cluster_version", None)  # it was 0 when an earlier release began this log
+        is_first = self.terms is None
         self.terms = terms
         self._set_standing(standing)
         self._check_code(machine, terms)
+        if is_first and first_state and first_state != self._first_state(machine):
+            machine.load(first_state)
+
+    def _first_state(self, machine: UsersService) -> bytes:
+        """Returns the dump for the first terms, because each member may have drawn or read other initial values.
+
+        Empty if they cannot carry it.
+        """
+        if not self.offers_state:
+            return b""
+        try:
+            dump = self._codec.dump(machine)
+        except TypeError:  # the first snapshot reports that
+            return b""
+        if len(dump) > FIRST_STATE_BYTES_MAX:
+            self.offers_state = False  # or each notice would dump it again
+            return b""
+        return dump
 
     # ---- proposals -----------------------------------------------------------------------------------------
 
@@ -244,7 +269,10 @@ class Upgrades(LoggedTerms):
         name = self._name_to_offer(machine, versions, others)
         if name is not None:
             terms = terms_of(machine, self._schema, name, self._codec.shape)
-            return [NewForm(VERSION, lowest, terms.encoded)]
+            form = terms.encoded
+            if self.terms is None and name.format > THIRD_FORMAT:
+                form += ServiceTerms(first_state=self._first_state(machine)).SerializeToString()
+            return [NewForm(VERSION, lowest, form)]
         if self.serving is not None and machine.cluster_version < lowest == self.version:
             # Raises the cluster's version. The terms do not count again, but a leader logs any form at once.
             return [NewForm(VERSION, lowest, self.serving.encoded)]
@@ -287,7 +315,18 @@ def _unless_blocked(standing: Standing) -> Standing:
 
 
 def _offer_in(form: NewForm) -> Offer:
-    return Offer(decode_terms(form.form).name, lowest_version=form.armed)
+    terms, first_state = _split(form.form)
+    return Offer(terms.name, lowest_version=form.armed, carries_state=bool(first_state))
+
+
+def _split(form: bytes) -> tuple[Terms, bytes]:
+    """Returns the terms without their first state, which no snapshot and no pause repeats, and that state."""
+    message = ServiceTerms.FromString(form)
+    first_state = message.first_state
+    if not first_state:
+        return decode_terms(form), b""
+    message.ClearField("first_state")
+    return decode_terms(message.SerializeToString()), first_state
 
 
 def _switch_in(timeouts: Sequence[Timeout]) -> Switch | None:

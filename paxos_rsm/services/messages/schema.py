@@ -214,18 +214,12 @@ class ServiceSchema:
             )
         return serialized
 
-    def maps_in_commands(self) -> set[str]:
-        """Returns the full names of the map fields that the request of a command can contain, at any depth."""
-        request_types = [method.request_type for method in self.methods.values() if not method.is_query]
-        messages = _reachable_messages(request_types)
-        return {field.full_name for message in messages for field in message.fields if is_map(field)}
-
     def dropped_extensions(self) -> list[str]:
         """Returns the loaded extensions that the terms lack. Adding them would change the results of old logs."""
         request_types = [method.request_type for method in self.methods.values()]
         response_types = [method.response_type for method in self.methods.values()]
         dropped = []
-        for message in _reachable_messages(request_types + response_types):
+        for message in _reachable_messages(each.DESCRIPTOR for each in request_types + response_types):
             extensions = message.file.pool.FindAllExtensions(message)
             dropped += [each.full_name for each in extensions if each.file.name not in self.file_names]
         return sorted(dropped)
@@ -239,14 +233,18 @@ def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
     return {field.message_type for message in messages for field in message.fields if field.message_type}
 
 
-def _reachable_messages(message_types: Iterable[Any]) -> set[Descriptor]:
-    """Returns the descriptors of these classes, and of all messages in them, at any depth."""
+def _reachable_messages(roots: Iterable[Descriptor]) -> set[Descriptor]:
+    """Returns these messages, and all messages in them, at any depth."""
     messages: set[Descriptor] = set()
-    new_messages = {each.DESCRIPTOR for each in message_types}
+    new_messages = set(roots)
     while new_messages:
         messages |= new_messages
         new_messages = inner_messages(new_messages) - messages
     return messages
+
+
+def can_have_map(message: Descriptor) -> bool:
+    return any(each.GetOptions().map_entry for each in _reachable_messages([message]))
 
 
 def is_map(field: Descriptor) -> bool:

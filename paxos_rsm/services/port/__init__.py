@@ -3,6 +3,7 @@
 ::
 
     hosting          connects a service to the server that runs it
+    objections       finds the values of one process that commands use
     grpc_port        lists the methods, and begins each call; read this first
     port_command     a call of a command, until its result
     port_query       a call of a query or a stream, until its answer or its last page

@@ -25,6 +25,7 @@ from paxos_rsm.services.messages.calls import CALLER, decode_call, metadata_of
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.messages.text import call_text, result_text
 from paxos_rsm.services.port.grpc_port import ServicePort
+from paxos_rsm.services.port.objections import objections_to
 from paxos_rsm.services.port.state_hasher import DeclaredHasher
 from paxos_rsm.services.port.task_summaries import task_summary
 from paxos_rsm.services.state.unsaved_helpers import check_unsaved_helpers
@@ -117,6 +118,7 @@ class ServiceHosting(Hosting):
         declared = declared_codec_of(self.machine)
         if declared is not None:
             check_unsaved_helpers(self.machine, declared.declaration)
+        self.objections = objections_to(self.machine)
         refuse_direct_calls(self.machine)
         local_state_of(self.machine).clock = time.monotonic  # before the log is executed again
 

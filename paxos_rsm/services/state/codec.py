@@ -35,6 +35,8 @@ class StateCodec(ABC):
 
     shape: bytes
     """What the terms say about the state. Empty if only the user's code understands the dump."""
+    state_names: tuple[str, ...] = ()
+    """The attributes that a dump is known to have."""
 
     @abstractmethod
     def dump(self, service: HasState) -> bytes:
@@ -89,6 +91,7 @@ class DeclaredCodec(StateCodec):
     def __init__(self, declaration: StateDeclaration) -> None:
         self.declaration = declaration
         self.shape = declaration.encoded_shape
+        self.state_names = declaration.attributes
         self.is_strict = False
         """Test tools set it. A dump then refuses an undeclared field of a nested object, which a server saves."""
 

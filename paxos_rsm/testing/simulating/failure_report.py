@@ -31,9 +31,7 @@ SINGLE_MACHINE_HEADING = "what one machine does with the commands:"
 OMITTED_PHRASES = (" hears n", " on disk", " written")
 """A report omits trace lines with these phrases, which are about messages and disks."""
 
-_UNORDERED = (
-    "the code is not deterministic: sort protobuf's maps and all sets, and serialize with deterministic=True"
-)
+_UNORDERED = "the code is not deterministic: use sorted() where a library gets a set, or makes a text of one"
 SERVICE_ADVICE = {
     "apply raised": "check the request, and call context.abort before any change: an abort undoes nothing",
     "query raised": "answer an invalid request with context.abort",

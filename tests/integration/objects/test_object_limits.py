@@ -1,7 +1,6 @@
 """The limits of ``docs/reference/objects.md`` that depend on the process in which a real server runs a method."""
 
 import asyncio
-import itertools
 import os
 import subprocess
 import sys
@@ -16,7 +15,6 @@ from tests.integration.clients import DEADLINE_S
 from tests.integration.waiting import eventually, make_leader, same_state
 from tests.unit.objects.recursion import CALLS, CAUGHT, DEEP_COMMANDS, Recursive
 
-COUNTER = itertools.count()
 GENERATOR = Random()
 HELPERS = {"ids": Random().random}
 
@@ -27,10 +25,6 @@ class Surroundings(Replicated):
     @command
     def draw(self) -> list[float]:
         return [GENERATOR.random(), self.GENERATOR.random(), HELPERS["ids"]()]
-
-    @command
-    def count(self) -> int:
-        return next(COUNTER)
 
     @command
     def crash(self, _attempt: int = 0) -> None:
@@ -79,14 +73,6 @@ def test_only_a_command_can_run_an_event_loop(servers):
     assert surroundings.loop_in_command() == 7
     with pytest.raises(CommandFailed, match="RuntimeError"):
         surroundings.loop_in_query()
-
-
-def test_a_global_counter_repeats_in_the_next_child_process(servers):
-    surroundings = proxy(servers, Surroundings)
-    surroundings.count()
-    with pytest.raises(CommandFailed, match="exit code"):
-        surroundings.crash()
-    assert surroundings.count() == 0
 
 
 def test_a_global_random_draws_new_values_in_the_next_child_process(servers):

@@ -55,7 +55,7 @@ class Ledger:
 
 
 def ledger(proto=PROTO, version=1, **attributes):
-    usual = {"breaks": [1], "oldest_compatible_version": 1, "unordered_maps": ["p.M.pairs"]}
+    usual = {"breaks": [1], "oldest_compatible_version": 1}
     return release(proto, Ledger, code_version=version, **usual | attributes)()
 
 
@@ -128,9 +128,9 @@ def test_a_refusal_names_only_what_has_changed_even_if_the_dump_does_not_load():
 def test_the_implicit_default_of_a_closed_enum_cannot_be_retired():
     proto = 'syntax = "proto2"; service Echo {rpc Call(M) returns (M);} enum K {A = 1; B = 2;}'
     proto += "message M {optional K k = 1;}"
-    ledger(proto, retired_names=["K.B"], unordered_maps=[])
+    ledger(proto, retired_names=["K.B"])
     with pytest.raises(TypeError, match=r"M\.k.*oldest_compatible_version"):
-        ledger(proto, retired_names=["K.A"], unordered_maps=[])
+        ledger(proto, retired_names=["K.A"])
 
 
 class InEuros(Till):

@@ -19,8 +19,6 @@ NEW = OLD.replace("int32 a = 1;", "int32 a = 1; int32 added = 9;").replace("b = 
 
 
 class Echo:
-    unordered_maps = ("M.n", "M.named")
-
     def Call(self, request, context):
         return request
 

@@ -22,9 +22,12 @@ from prometheus_client import Gauge, Histogram
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.machines.seeds import seed_in, seed_timeouts
+from paxos_rsm.machines.upgrade import FORMAT, THIRD_FORMAT
+from paxos_rsm.services.machine import sources, timed_uuids
 from paxos_rsm.services.machine.service_machine import parts_of
 from paxos_rsm.services.machine.snapshots import snapshot_of_dump, split_snapshot
 from paxos_rsm.services.machine.sources import STANDSTILL_S, LoggedSources, redirect_sources, run_step
+from paxos_rsm.util.running import RUNNING
 from tests.project.sources import ROOT
 from tests.support.lottery import SEED, TIME_MS, Lottery, asked, drawn, of_format_2, seeded, set_time
 from tests.support.till import restored
@@ -37,8 +40,12 @@ def redirected():
     redirect_sources()
 
 
-def in_step(function, time_us=TIME_US):
-    return run_step((time_us // 1000, SEED, time_us), function)
+def in_step(function, time_us=TIME_US, terms_format=FORMAT):
+    RUNNING.format = terms_format
+    try:
+        return run_step((time_us // 1000, SEED, time_us), function)
+    finally:
+        RUNNING.format = 0
 
 
 # ---- the permanent format: old logs must replay to the same state ------------------------------------------------
@@ -61,6 +68,7 @@ def in_step(function, time_us=TIME_US):
             "(43602495, 'c', [97, 74, 0])",
         ),
         ("random.Random().random(), random.Random().random()", "(0.6399341900305797, 0.7965074574574132)"),
+        ("uuid.uuid1() and uuid.uuid1()", "04c284b0-833b-11ee-8001-bd04724966c1"),
         ("logged.uuid4()", "1f9efa54-263b-4dee-b6cc-2bfd658b3962"),
     ],
 )
@@ -108,8 +116,8 @@ def test_each_step_gets_its_own_microsecond():
 
 
 def test_more_than_a_thousand_steps_in_a_millisecond_borrow_from_the_next():
-    sources = LoggedSources()
-    times = [sources.next_step(5 + number // 1500)[2] for number in range(3000)]
+    logged = LoggedSources()
+    times = [logged.next_step(5 + number // 1500)[2] for number in range(3000)]
     assert times == list(range(5000, 8000))
 
 
@@ -175,12 +183,68 @@ def test_every_wall_clock_shows_the_logged_time():
     assert in_step(read) == (local, seconds, TIME_US, local.strftime("%c"), text, text, local.date())
 
 
-def test_the_clock_moves_after_a_standstill(monkeypatch):
+def test_the_clock_of_format_3_moves_after_a_real_standstill(monkeypatch):
     readings = iter([100, 100 + STANDSTILL_S, 102 + STANDSTILL_S])
     monkeypatch.setattr(time, "perf_counter", lambda: next(readings))
-    times = in_step(lambda: [time.time_ns() for _ in range(3)])
+    times = in_step(lambda: [time.time_ns() for _ in range(3)], terms_format=THIRD_FORMAT)
     monkeypatch.undo()
     assert [each - 1000 * TIME_US for each in times] == [0, 0, 2 * 10**9]
+
+
+def test_real_time_never_moves_the_clock(monkeypatch):
+    readings = iter([0, 3600])
+    monkeypatch.setattr(time, "perf_counter", lambda: next(readings))
+    times = in_step(lambda: [time.time_ns(), time.time_ns()])
+    monkeypatch.undo()
+    assert times == [1000 * TIME_US] * 2
+
+
+def test_sleeps_and_readings_beyond_the_standstill_move_the_clock(monkeypatch):
+    monkeypatch.setattr(sources.StepValues.__init__, "__defaults__", (2**-10,))
+
+    def read():
+        first = time.time_ns()
+        time.sleep(2**-9)
+        return first, time.time_ns(), time.time_ns()
+
+    assert [round(each - 1000 * TIME_US, -2) for each in in_step(read)] == [0, 986_600, 996_600]
+
+
+def test_a_million_readings_fill_the_standstill():
+    assert 10**6 * sources.READING_NS == 10**9 * STANDSTILL_S
+
+
+# ---- time-ordered UUIDs ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", [each for each in sources.TIMED_UUIDS if hasattr(uuid, each)])
+def test_a_timed_uuid_depends_on_its_step_alone_and_shifts_no_draw(name):
+    def draw():
+        return getattr(uuid, name)(), getattr(uuid, name)(), os.urandom(8)
+
+    first, second, drawn_after = in_step(draw)
+    in_step(draw, TIME_US + 10**6)
+    assert in_step(draw) == (first, second, in_step(lambda: os.urandom(8)))
+    assert (first < second, first.version, len(drawn_after)) == (True, int(name[-1]), 8)
+    assert in_step(draw, terms_format=THIRD_FORMAT)[0] != first
+
+
+def test_the_timed_uuids_have_the_layout_of_rfc_9562():
+    time_us, node = 1_645_557_742_000_000, 0x9F6BDECED846  # of the examples in its appendix A
+    assert str(timed_uuids.uuid1(time_us, 0, 0, node, 0x33C8)) == "c232ab00-9414-11ec-b3c8-9f6bdeced846"
+    assert str(timed_uuids.uuid6(time_us, 0, 0, node, 0x33C8)) == "1ec9414c-232a-6b00-b3c8-9f6bdeced846"
+    assert str(timed_uuids.uuid7(time_us + 999, 1, 2**64 - 1)) == "017f22e2-79b0-73e7-8000-01ffffffffff"
+
+
+@pytest.mark.parametrize("make", [timed_uuids.uuid6, timed_uuids.uuid7])
+def test_timed_uuids_ascend_within_a_step_and_between_steps(make):
+    made = [make(TIME_US + us, earlier, -earlier) for us in range(2) for earlier in (0, 1, 2**14 - 1, 2**14)]
+    assert made == sorted(set(made))
+
+
+def test_uuids_with_a_given_node_and_sequence_differ():
+    first, second = in_step(lambda: [uuid.uuid1(node=5, clock_seq=7) for _ in range(2)])
+    assert (first.node, first.clock_seq, second.clock_seq) == (5, 7, 8)
 
 
 # ---- random values -----------------------------------------------------------------------------------------------
@@ -188,8 +252,11 @@ def test_the_clock_moves_after_a_standstill(monkeypatch):
 CAPTURED_SHUFFLE = random.Random.shuffle.__get__(random.random.__self__)
 
 
-def test_a_step_that_seeds_gets_the_usual_values_and_leaves_no_trace():
-    def deal(shuffle=CAPTURED_SHUFFLE):
+@pytest.mark.parametrize(
+    ("terms_format", "shuffle"), [(THIRD_FORMAT, CAPTURED_SHUFFLE), (FORMAT, random.shuffle)]
+)
+def test_a_step_that_seeds_gets_the_usual_values_and_leaves_no_trace(terms_format, shuffle):
+    def deal():
         random.seed(7)
         shuffle(cards := list(range(9)))
         return cards, random.random()
@@ -197,8 +264,19 @@ def test_a_step_that_seeds_gets_the_usual_values_and_leaves_no_trace():
     expected = deal()
     random.seed()
     state = random.getstate()
-    assert in_step(deal) == expected
+    assert in_step(deal, terms_format=terms_format) == expected
     assert random.getstate() == state
+
+
+def test_another_thread_takes_no_values_from_a_step_that_has_seeded():
+    def draw():
+        random.seed(7)
+        thread = threading.Thread(target=random.random)
+        thread.start()
+        thread.join()
+        return random.random()
+
+    assert in_step(draw) == random.Random(7).random()
 
 
 @pytest.mark.parametrize("before", [lambda: None, lambda: random.seed(1)])
@@ -226,6 +304,7 @@ def test_a_stand_in_can_be_used_like_its_function():
     assert 0 <= Holder().draw() < 1
     assert 0 <= pickle.loads(pickle.dumps(random.random))() < 1  # noqa: S301
     assert len(copy.deepcopy(os.urandom)(3)) == 3
+    assert pickle.loads(pickle.dumps(uuid.uuid1))().version == 1  # noqa: S301
     assert random.choice.__name__ == "choice"
 
 
@@ -342,7 +421,7 @@ def test_a_migration_gets_values_that_no_command_gets():
 def test_the_clock_of_a_migration_never_moves(monkeypatch):
     readings = iter([0, 3600])
     monkeypatch.setattr(time, "perf_counter", lambda: next(readings))
-    first, second = LoggedSources().run_conversion(TIME_MS, lambda: (time.time(), time.time()))
+    first, second = LoggedSources().run_conversion(TIME_MS, THIRD_FORMAT, lambda: (time.time(), time.time()))
     monkeypatch.undo()
     assert first == second == TIME_MS / 1000
 
@@ -361,18 +440,57 @@ def run(program):
 
 
 @pytest.mark.slow
-def test_only_a_process_that_creates_a_service_is_changed():
+def test_only_a_process_that_may_run_a_service_is_changed():
     run("""
 import os, random, sys
 originals = os.urandom, random.choice, random.Random.seed
-import paxos_rsm.grpcio, paxos_rsm.server.app, paxos_rsm.cli.app
+import paxos_rsm.server.app, paxos_rsm.cli.app
+assert originals == (os.urandom, random.choice, random.Random.seed)
 from tests.support.lottery import Lottery
 assert "time_machine" not in sys.modules
-assert originals == (os.urandom, random.choice, random.Random.seed)
 had_pytest = "pytest" in sys.modules
 Lottery()
 assert "time_machine" in sys.modules and os.urandom is not originals[0]
 assert ("pytest" in sys.modules) == had_pytest
+""")
+
+
+@pytest.mark.slow
+def test_a_function_that_a_module_keeps_gives_logged_values_from_format_4_on(tmp_path):
+    (tmp_path / "early.py").write_text(
+        "import functools, os\n"
+        "salt = functools.partial(os.urandom, 8)\n"
+        "from tests.support.lottery import Lottery\n"
+    )
+    run(f"""
+import os, sys
+sys.path.append({str(tmp_path)!r})
+from paxos_rsm.server.bootstrap.machine_loading import load_machine
+load_machine("early:Lottery")
+from early import salt
+from paxos_rsm.services.machine.sources import RUNNING, run_step
+
+def draw(*functions):
+    return run_step((1, b"seed", 1000), lambda: [each() for each in functions])
+
+logged = draw(lambda: os.urandom(8))
+RUNNING.format = 3
+first, second = draw(salt, lambda: os.urandom(8))
+assert [first] != logged == [second]
+RUNNING.format = 4
+assert draw(salt) == logged
+""")
+
+
+@pytest.mark.slow
+def test_the_clocks_stay_redirected_after_a_test_has_restored_its_modules():
+    run("""
+import sys
+from unittest import mock
+from tests.support.lottery import Lottery, drawn, seeded
+with mock.patch.dict(sys.modules):
+    machine = Lottery()
+assert drawn(seeded(machine), "time.time_ns()") == "1700000000123000000"
 """)
 
 

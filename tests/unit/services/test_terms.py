@@ -207,7 +207,7 @@ def test_the_bytes_of_a_normalized_map():
     proto = PROTO.replace(FIELDS, "map<string, int32> names = 1; map<sint32, bool> numbers = 2;")
     names = {key: length_delimited(1, length_delimited(1, key) + b"\x10\x01") for key in NAMES}
     numbers = {key: length_delimited(2, bytes([8, 2 * abs(key) - (key < 0), 0x10, 1])) for key in NUMBERS}
-    machine = noticed(echo(proto, unordered_maps=["M.names", "M.numbers"]))
+    machine = noticed(echo(proto))
     request = b"".join(sorted([*names.values(), *numbers.values()]))
     assert response_of(call(machine, request)) == b"".join([*names.values(), *numbers.values()])
 
@@ -231,16 +231,6 @@ def test_other_machines_with_announcements_have_no_version_floor(own_forms):
     floor = VersionFloor(interfaces_of(Formed()))
     floor.apply(notice_of(Formed()), slot=1)
     assert floor.version == 1
-
-
-def test_only_maps_in_the_requests_of_commands_must_be_listed():
-    in_reply = PROTO.replace("repeated int32 r", "map<string, int32> r")
-    nested = in_reply.replace("M inner", "Reply inner")
-    with pytest.raises(TypeError, match=r"unordered_maps = \['Reply.r'\]"):
-        echo(nested)
-    echo(nested, unordered_maps=["Reply.r"])
-    echo(nested.replace(");", ") { option idempotency_level = NO_SIDE_EFFECTS; }"))
-    echo(in_reply)
 
 
 def test_a_method_must_not_hide_one_of_the_machine():
@@ -316,7 +306,7 @@ def reading(rnd):
 
 def grown_releases(rnd):
     """Yields versions of a service. Each has more methods, fields and enum values, and other limits and marks."""
-    fields, methods, maps, numbers = {"A": "", "B": ""}, {}, [], count(1)
+    fields, methods, numbers = {"A": "", "B": ""}, {}, count(1)
     for version in count(1):
         for _ in range(rnd.randint(1, 4)):
             message, number = rnd.choice("AB"), next(numbers)
@@ -325,7 +315,6 @@ def grown_releases(rnd):
             )
             shape = rnd.choice(["{}", "{}", "optional {}", "repeated {}", "map<string, {}>"])
             fields[message] += f"{shape.format(kind)} f{number} = {number};"
-            maps.append(f"{message}.f{number}")
         methods[f"Call{rnd.randrange(version)}{rnd.choice('AB')}"] = Echo.Call
         methods |= {"DetailedA": detailed, "ReadA": reading(rnd), "ReadB": reading(rnd)}
         rpcs = "".join(f"rpc {name}({name[-1]}) returns ({name[-1]});" for name in methods)
@@ -334,7 +323,7 @@ def grown_releases(rnd):
         proto += "".join(f"message {name} {{{text}}}" for name, text in fields.items())
         limits = {"idempotency_ms": rnd.randint(1, 200), "idempotency_bytes": rnd.randint(1, 3000)}
         numbered = {"code_version": version, "oldest_compatible_version": max(1, version - 1)}
-        yield release(proto, Echo, unordered_maps=maps, **numbered, **methods, **limits)
+        yield release(proto, Echo, **numbered, **methods, **limits)
 
 
 class Members:

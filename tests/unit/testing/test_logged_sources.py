@@ -7,6 +7,7 @@ import warnings
 from dataclasses import dataclass, field
 
 import pytest
+import time_machine
 
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.services.machine.sources import redirect_sources
@@ -16,6 +17,7 @@ from tests.support.till import Entry, stubs
 
 redirect_sources()
 CAPTURED_RANDOM = random.random.__wrapped__
+CAPTURED_UUID = uuid.uuid1.__wrapped__
 
 
 def add(tester, note=""):
@@ -36,6 +38,7 @@ def no_warnings():
         "time.time(), datetime.date.today(), time.ctime()",
         "secrets.token_hex(), choice('abcdefgh'), random.SystemRandom().random(), random.Random().random()",
         "random.seed(5), random.random(), random.choice('abc'), random.seed()",
+        "uuid.uuid1(), getattr(uuid, 'uuid7', uuid.uuid1)()",
     ],
 )
 def test_an_emulated_line_is_not_suspect(expression):
@@ -61,6 +64,23 @@ def test_a_tester_with_a_given_time_keeps_the_ids_of_earlier_releases():
     )
 
 
+def test_commands_get_the_time_of_a_tests_travel():
+    tester = ServiceTester(Lottery)
+    with time_machine.travel(2_000_000_000) as traveller:
+        first, second = add(tester, "f'{time.time()} {time.time()}'").split()
+        traveller.shift(3600)
+        assert 2e9 <= float(first) == float(second) <= float(add(tester, "time.time()")) - 3600
+    assert float(add(tester, "time.time()")) == pytest.approx(tester.machine.time_ms / 1000, abs=0.001)
+
+
+def test_a_failure_under_a_moving_mock_names_it():
+    with (
+        pytest.importorskip("freezegun").freeze_time("2020-01-01", auto_tick_seconds=1),
+        pytest.raises(AssertionError, match="mocked the clock"),
+    ):
+        add(ServiceTester(Lottery), "time.time()")
+
+
 class Storing(ServiceMachine, stubs.TillServicer):
     notes: list[str] = []  # noqa: RUF012
 
@@ -78,8 +98,7 @@ class Storing(ServiceMachine, stubs.TillServicer):
     ("value_of", "cause"),
     [
         (lambda: time.monotonic_ns(), "monotonic"),
-        (lambda: uuid.uuid1(), "uuid4"),
-        (lambda: getattr(uuid, "uuid7", uuid.uuid1)(), "uuid4"),
+        (lambda draw=CAPTURED_UUID: draw(), "uuid4"),
         (lambda draw=CAPTURED_RANDOM: draw(), "default"),
     ],
 )

@@ -73,7 +73,7 @@ class ProgramSources:
         self._title = cls.__qualname__
         self._finder = ModuleFinder()
         self._home = self._finder.find(cls.__module__)
-        self._local = set(_local_modules_of(cls))
+        self._local = set(local_modules_of(cls))
         self._local_script = ""
         """Only a script may be local although it defines the class, because hosts often have one each."""
         if self._home and cls.__module__ in SCRIPT_NAMES and self._local & {"__main__", self._home.name}:
@@ -159,7 +159,7 @@ class ProgramSources:
             )
 
 
-def _local_modules_of(cls: type) -> Collection[str]:
+def local_modules_of(cls: type) -> Collection[str]:
     names = getattr(cls, "local_modules", ())
     if isinstance(names, str):
         return [names]

@@ -72,6 +72,21 @@ def test_random_initial_values_only_in_a_folder(caplog):
     assert [len(each.objections) for each in (objects["rooms/"], objects["room"])] == [2, 0]
 
 
+ORDER_IDS = itertools.count(1)
+
+
+def test_a_command_with_a_global_counter():
+    class Numbering(Replicated):
+        last: int = 0
+
+        @command
+        def order(self) -> None:
+            self.last = next(ORDER_IDS)
+
+    [objection] = load_store({"a": Numbering}).objects["a"].objections
+    assert re.search(r"Numbering.order \(.*\.py:\d+\) uses ORDER_IDS", objection)
+
+
 def test_a_constructor_that_shares_a_collection():
     class Sharing(Replicated):
         def __init__(self):
