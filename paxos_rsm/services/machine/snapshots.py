@@ -161,9 +161,8 @@ class Snapshots:
         uuids = uuids_of(self._sources.seed, b"migrate", Position(0, 0), machine.time_ms)
         terms = self._upgrades.terms
         terms_format = FORMAT if terms is None else terms.format
-        return run_as(
-            (machine, uuids), self._sources.run_conversion, machine.time_ms, terms_format, conversion
-        )
+        run = partial(self._sources.run_conversion, machine.time_ms, terms_format, conversion)
+        return run_as((machine, uuids), run)
 
     def _pieces(self, machine: UsersService) -> Iterator[bytes]:
         """Captures a whole snapshot in this process."""

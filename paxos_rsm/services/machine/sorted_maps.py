@@ -69,6 +69,6 @@ def _sort_output(cls: type, name: str) -> None:
 
 
 def _subclasses_of(base: type) -> Iterator[type]:
-    for cls in type.__subclasses__(base):
+    for cls in base.__subclasses__():
         yield cls
         yield from _subclasses_of(cls)
