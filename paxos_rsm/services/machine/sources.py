@@ -338,12 +338,12 @@ class _StandIn:
 def _functions_to_replace() -> Iterator[tuple[ModuleType, str, Callable[..., Any], int]]:
     """Yields the module and the name of each, what a step calls instead, and the first format in which it does."""
     yield os, "urandom", StepValues.urandom, 0
-    yield time, "asctime", partial(_with_default, _real(time.asctime), time.localtime), 0
-    yield time, "ctime", partial(_with_default, _real(time.ctime), time.time), 0
+    yield time, "asctime", partial(_with_default, real_function(time.asctime), time.localtime), 0
+    yield time, "ctime", partial(_with_default, real_function(time.ctime), time.time), 0
     for name in random.__all__:
         if name.islower():
             yield random, name, partial(_call_random, name), 0
-    yield time, "sleep", partial(_sleep, _real(time.sleep)), FORMAT
+    yield time, "sleep", partial(_sleep, real_function(time.sleep)), FORMAT
     for name in TIMED_UUIDS:
         if hasattr(uuid, name):
             yield uuid, name, partial(_timed_uuid, getattr(timed_uuids, name)), FORMAT
@@ -361,9 +361,9 @@ def _replace_functions(since: int) -> bool:
         first_format = max(first_format, since)
         if type(present) is _StandIn and present.since <= first_format:
             continue
-        if _is_original(_real(present), module):
+        if _is_original(real_function(present), module):
             path = f"{module.__name__}:{name}"
-            stand_ins[id(present)] = _StandIn(path, _real(present), in_step, first_format)
+            stand_ins[id(present)] = _StandIn(path, real_function(present), in_step, first_format)
         else:
             is_complete = False
     if stand_ins:
@@ -375,7 +375,7 @@ def _replace_functions(since: int) -> bool:
     return is_complete
 
 
-def _real(function: Callable[..., Any]) -> Callable[..., Any]:
+def real_function(function: Callable[..., Any]) -> Callable[..., Any]:
     return function.real if type(function) is _StandIn else function
 
 

@@ -37,7 +37,8 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, NoReturn
 
 from paxos_rsm.net.tls import tls
-from paxos_rsm.services.machine.sources import step_values
+from paxos_rsm.services.machine import timed_uuids
+from paxos_rsm.services.machine.sources import real_function, step_values
 from paxos_rsm.testing.engine.another_day import datetime_classes, keep_real_datetime_in_msgspec
 from paxos_rsm.testing.engine.loop import CURRENT
 from paxos_rsm.testing.engine.machine import EPOCH_S
@@ -135,7 +136,7 @@ def patch_surroundings(loop: WorldLoop, rng: random.Random, sites: PatchSites) -
 
 
 def _replacements(loop: WorldLoop, rng: random.Random) -> list[tuple[Any, Any]]:
-    return [
+    pairs = [
         *_clocks(loop),
         *_randomness(rng),
         *_refusals(),
@@ -145,6 +146,8 @@ def _replacements(loop: WorldLoop, rng: random.Random) -> list[tuple[Any, Any]]:
         (socket.getaddrinfo, lambda host, port, *_, **__: loop.resolve(host, port)),
         (tls.own_certificate, loop.certificates.own_certificate),
     ]
+    # A default may have kept a function before a service put its stand-in there.
+    return [*pairs, *((real_function(original), replacement) for original, replacement in pairs)]
 
 
 def _process_name() -> str:
@@ -216,10 +219,16 @@ def _randomness(rng: random.Random) -> list[tuple[Any, Any]]:
         logged = step_values()
         return rng.randbytes(size) if logged is None else logged.urandom(size)
 
+    def uuid1(*arguments: Any, **options: Any) -> uuid.UUID:
+        logged = step_values()
+        if logged is None:
+            return uuid.UUID(int=rng.getrandbits(128), version=1)
+        return logged.timed_uuid(timed_uuids.uuid1, *arguments, **options)
+
     # SystemRandom, and so `secrets`, looks up this name at each call.
     pairs = [
         (os.urandom, urandom),
-        (uuid.uuid1, lambda *_: uuid.UUID(int=rng.getrandbits(128), version=1)),
+        (uuid.uuid1, uuid1),
     ]
     with suppress(ImportError):
         import bcrypt  # draws salts by itself

@@ -9,7 +9,7 @@ from tests.unit.testing.world.worlds import play
 
 async def members_agree(world):
     cluster = await world.cluster(3, machine=Lottery)
-    expression = f"{EVERYTHING}, time.time(), secrets.token_hex(), random.Random().random()"
+    expression = f"{EVERYTHING}, time.time(), secrets.token_hex(), uuid.uuid1(), random.Random().random()"
     async with cluster.client() as client:
         told = Entry.FromString(response_of(await client.submit(call_of(ADD, note=expression)))).note
     for endpoint in cluster.endpoints:
