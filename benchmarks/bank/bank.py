@@ -25,7 +25,7 @@ class Bank(ServiceMachine, BankServicer):
         return Account(name=request.name, cents=self.cents[request.name])
 
     def Transfer(self, request: TransferRequest, context: ServiceContext) -> Account:
-        if self.cents[request.source] < request.cents:  # check first, because an abort undoes nothing
+        if self.cents[request.source] < request.cents:
             context.abort(grpc.StatusCode.FAILED_PRECONDITION, f"{request.source} has too little money")
         self.cents[request.source] -= request.cents
         if request.delay_ms:

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import islice
+from typing import TypeAlias
 
 from paxos_rsm.calls.callers.identity import SERVER
 from paxos_rsm.calls.methods import status_of_error
@@ -39,6 +40,8 @@ FRAMING_BYTES = FRAME_HEAD_BYTES + CALLER_BYTES_MAX + COMMAND_OVERHEAD_BYTES
 STEP_S = 0.05
 """Seconds between two checks of the deadlines, and between two attempts of a query."""
 STOPPED = "not executed: this server is stopping or has stopped; use another one"
+
+UnsentCommands: TypeAlias = OrderedDict[Waiter, bytes]
 
 
 class _EmbeddedQuery(PendingQuery):
@@ -121,7 +124,7 @@ class EmbeddedClient:
         self._queries, self._loop, self._tuning = queries, queries.loop, tuning
         self._request_bytes_max = tuning.frame_bytes_max - FRAMING_BYTES
         self._own = OwnSessions(replica, tuning, session_count=1, encode=replica.state.encode_results)
-        self._unsent: OrderedDict[Waiter, bytes] = OrderedDict()
+        self._unsent: UnsentCommands = OrderedDict()
         self._command_deadlines: dict[Waiter, float] = {}
         self._query_deadlines: dict[Waiter, float] = {}
         self._is_ticking = self._is_sending = self._has_leader = False
@@ -129,6 +132,8 @@ class EmbeddedClient:
         self._is_closed = False
         self._may_defer = True
         """False once the server stops, because it would not see the end of a pause."""
+        self.choose_ready: Callable[[UnsentCommands], Iterable[tuple[Waiter, bytes]]] = OrderedDict.items
+        """Returns the unsent commands that may leave now, in their order. A service holds some back."""
         replica.watch_leader(self._leader_changed)
         replica.watch_applied(self._send_soon)
 
@@ -231,7 +236,7 @@ class EmbeddedClient:
         caller = SERVER if self._queries.identities.access.is_enabled else None
         pending_bytes = self._replica.frames.pending_bytes
         capacity = min(IN_FLIGHT_MAX, tuning.unary_in_flight_max) - own.in_flight
-        for result, command in list(islice(unsent.items(), capacity)):
+        for result, command in list(islice(self.choose_ready(unsent), capacity)):
             size_bytes = len(command) + FRAMING_BYTES
             if pending_bytes and pending_bytes + size_bytes > tuning.pending_bytes_max:
                 break

@@ -14,7 +14,7 @@ from paxos_rsm.services.port.counts import SENT_AGAIN
 from paxos_rsm.util.tracebacks import users_traceback
 
 QUERY_HAS_CHANGED = "the query {} has changed the state, which would change only one member"
-FAILED_AFTER_CHANGE = "{} has failed after a change, which stays. Check first, and then change the state"
+FAILED_AFTER_CHANGE = "{} has failed after a change, which stays"
 
 
 class CallReporter:

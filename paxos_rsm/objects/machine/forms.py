@@ -25,6 +25,7 @@ from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.source_code import functions_in, with_inner
 from paxos_rsm.objects.state.variants import Variant
 from paxos_rsm.objects.tagged import tagged, untagged
+from paxos_rsm.util.plain_code import plain_code
 
 FIRST_VERSION = 1
 """The version of a class, and of each of its methods, unless ``since`` says otherwise."""
@@ -155,5 +156,7 @@ def _names_in(definition: Definition) -> set[str]:
     """Returns the names that commands and helpers use. Other constants stay out of the log: they may be secrets."""
     queries = {name for name, method in definition.methods.items() if not method.is_command}
     methods = [inspect.unwrap(each) for name, each in functions_in(definition.cls) if name not in queries]
-    codes = [code for each in methods if isinstance(each, FunctionType) for code in with_inner(each.__code__)]
+    codes = [
+        code for each in methods if isinstance(each, FunctionType) for code in with_inner(plain_code(each))
+    ]
     return {name for code in codes for name in code.co_names}

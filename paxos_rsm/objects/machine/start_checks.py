@@ -16,6 +16,7 @@ from paxos_rsm.objects.definition import Definition, definition_of
 from paxos_rsm.objects.state.locations import Locator
 from paxos_rsm.objects.state.moves import check_copies
 from paxos_rsm.objects.state.source_code import functions_in, with_inner
+from paxos_rsm.util.plain_code import plain_code
 
 SAMPLES = 16
 """Number of objects whose initial values are compared. A random choice may give the same value a few times."""
@@ -95,7 +96,7 @@ def _users_of_dict(cls: type) -> Iterator[str]:
         if name in ONLY_READ or not isinstance(function, FunctionType):
             continue
         is_ours = str(function.__module__).startswith("paxos_rsm.")
-        if not is_ours and any(map(_uses_own_dict, with_inner(function.__code__))):
+        if not is_ours and any(map(_uses_own_dict, with_inner(plain_code(function)))):
             problem = f"{cls.__name__}.{name} uses self.__dict__ or vars(self), whose changes are not stored"
             yield f"{problem}. Use getattr and setattr, or cached_property for a cache"
 

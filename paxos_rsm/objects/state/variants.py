@@ -13,6 +13,7 @@ import msgspec
 
 from paxos_rsm.objects.state.lookalikes import LikeCounter, LikeDefaultDict, LikeDict, LikeOrderedDict
 from paxos_rsm.objects.state.source_code import with_inner
+from paxos_rsm.util.plain_code import plain_code
 
 T = TypeVar("T")
 
@@ -42,7 +43,7 @@ def is_constant(factory: Any) -> bool:
     if not isinstance(factory, FunctionType):
         return isinstance(factory, type | partial)
     # With inner code, because Python 3.11 compiles a comprehension separately and later versions do not.
-    names = [name for code in with_inner(factory.__code__) for name in code.co_names if not name.isupper()]
+    names = [name for code in with_inner(plain_code(factory)) for name in code.co_names if not name.isupper()]
     for cell in factory.__closure__ or ():
         with suppress(ValueError):  # not assigned yet
             used = cell.cell_contents

@@ -15,8 +15,11 @@
     scheduling/       scheduled commands, and the replicated part of tasks
     steps             runs a command or a deadline, with its clock, its random values and its undo
     execution         calls the user's function, and encodes its outcome
+    host_errors       tells the exceptions that stop a member from those that fail a call
+    aborts            undoes a command that aborts after a write
     deadlines         decides when ``on_deadline`` runs
     undo              takes back the changes of a failed call, with what ``undo_log`` has kept
+    rests             counts the rest that a method owes after an undo
     query_check       keeps a query from changing a declared state
     sources           gives each step its logged clock and random values, and ``timed_uuids`` its UUIDs
     sorted_maps       gives protobuf's maps an order

@@ -37,6 +37,7 @@ def check_class(cls: Any, machine_class: type) -> None:
     _check_not_async(cls, methods)
     check_on_deadline(cls)
     _check_settings(cls)
+    _check_kept_aborts(cls, schema)
     _check_retired_names(cls, schema)
 
 
@@ -129,6 +130,18 @@ def _check_settings(cls: Any) -> None:
         raise TypeError("oldest_compatible_version must be at most code_version")
     if cls.idempotency_bytes > IDEMPOTENCY_BYTES_MAX:
         raise TypeError("idempotency_bytes must be at most 1 GiB")
+
+
+def _check_kept_aborts(cls: Any, schema: ServiceSchema) -> None:
+    names = cls.keep_changes_on_abort
+    if names is None:
+        return
+    if not isinstance(names, list | tuple | set | frozenset):
+        raise TypeError('keep_changes_on_abort must be a list of commands, such as ["Login"]')
+    commands = [method.name for method in schema.methods.values() if not method.is_query]
+    for name in names:
+        if name not in commands:
+            raise TypeError(f"keep_changes_on_abort lists {name!r}, which is not the name of a command")
 
 
 def _check_retired_names(cls: Any, schema: ServiceSchema) -> None:

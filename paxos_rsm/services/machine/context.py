@@ -48,7 +48,7 @@ class FirstContext:
         self._uuids = uuids
 
     def abort(self, code: Enum, details: str = "") -> NoReturn:
-        """Fails the call, and undoes nothing. As in grpcio, the code OK becomes UNKNOWN."""
+        """Fails the call, and undoes its changes. As in grpcio, the code OK becomes UNKNOWN."""
         self.set_code(code)
         self.set_details(details)
         if self.status is StatusCode.OK:

@@ -4,10 +4,12 @@ from typing import Any
 
 from paxos_rsm.machines.base import RAISED_IN, Position
 from paxos_rsm.services.machine.context import uuids_of
+from paxos_rsm.services.machine.host_errors import is_fatal
 from paxos_rsm.services.machine.sources import StepInputs
 from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.machine.terms import Terms
+from paxos_rsm.services.write_checks import hide_checks
 from paxos_rsm.util.running import run_as
 
 REST_MS = 10_000
@@ -45,7 +47,8 @@ def _on_deadline(
         deadline_ms: int | None = run_as(code, machine.next_deadline_ms)
         run_as(code, machine.on_deadline, at)
     except Exception as error:
-        if is_undone and not isinstance(error, machine.fatal_errors):
+        hide_checks(error)
+        if is_undone and not is_fatal(machine.fatal_errors, error):
             raise StepFailed(error) from None
         vars(error)[RAISED_IN] = "on_deadline"
         raise

@@ -7,8 +7,8 @@ member. The *local method* comes from this member's proto, which may have more f
 2. If a command has a key that was used before, return the result in its receipt.
 3. Call the user's function (``execution.py``). A command does that as a step, and a query under the query check.
 
-An undo takes long, and a slot is never split. So once a command was undone, the later ones of its method in that slot
-are not executed, and their senders repeat them.
+An undo takes long, and a slot is never split. So once a command has raised an exception, the later ones of its method
+in that slot are *deferred*: they are not executed, and their senders repeat them. ``aborts.py`` has a similar rule.
 
 Members compare results, so the text of each failure is part of the format, and must never change.
 """
@@ -25,6 +25,7 @@ from paxos_rsm.machines.base import CLOCK, OneShot, Position, SimpleVersionedMac
 from paxos_rsm.machines.seeds import seed_in
 from paxos_rsm.machines.upgrade import FIRST_FORMAT, THIRD_FORMAT
 from paxos_rsm.net.builtin.codes import StatusCode
+from paxos_rsm.services.machine.aborts import Aborts
 from paxos_rsm.services.machine.context import (
     FirstContext,
     ServiceContext,
@@ -48,6 +49,7 @@ from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages import calls
 from paxos_rsm.services.messages.calls import decode_call, failure
 from paxos_rsm.services.messages.schema import ServiceSchema, UserMethod
+from paxos_rsm.services.write_checks import CheckedProgram
 from paxos_rsm.util.contexts import run_isolated
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.running import RUNNING
@@ -77,6 +79,7 @@ class Dispatcher:
         steps: Steps,
         deadlines: ServiceDeadlines,
         schedule: CallSchedule | None,
+        program: CheckedProgram,
     ) -> None:
         self._schema = schema
         self._upgrades = upgrades
@@ -88,6 +91,7 @@ class Dispatcher:
         self._schedule = schedule
         self._due_commands = None if schedule is None else DueCommands(schedule, steps, local)
         self._query_check = None if steps.undo_log is None else QueryCheck(steps.undo_log, upgrades, local)
+        self._aborts = None if steps.undo_log is None else Aborts(steps, steps.undo_log, local, program)
 
     # ---- commands and deadlines ----------------------------------------------------------------------------
 
@@ -138,10 +142,14 @@ class Dispatcher:
         path = logged_method.path
         context_type = FirstContext if terms.format == FIRST_FORMAT else ServiceContext
         arguments = (logged_method, self._schema.served[path], context_type, command, request, at)
-        arguments_bytes = len(command) + len(request)
         try:
-            return self._steps.run(machine, path, at.slot, execute_command, arguments, arguments_bytes)
+            if path in terms.undone_aborts and self._aborts is not None:
+                return self._aborts.run(machine, logged_method, at.slot, command, arguments)
+            return self._steps.run(
+                machine, path, at.slot, execute_command, arguments, len(command) + len(request)
+            )
         except StepFailed as failed:
+            self._local.rests.note_cause(path, decode_call(command).request)
             return failed.result
 
     def time_out(self, machine: Any, timeouts: Sequence[Timeout], at: Position) -> None:
@@ -219,7 +227,7 @@ class Dispatcher:
             return self._run_query(machine, logged_method, request, context)
         if check.is_resting(logged_method):
             return HAS_WRITTEN
-        before = check.before_query(machine)
+        before = check.before_query(machine, logged_method)
         try:
             result = self._run_query(machine, logged_method, request, context)
         finally:  # a fatal error of a query does not stop the member

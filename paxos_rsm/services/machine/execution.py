@@ -6,7 +6,7 @@ the user's function                   the result
 returns a response                    that response, unless the function has set a code
 aborts, or sets a code                that code, with its details and trailers
 calls ``retry_on_change``             NO_ANSWER
-raises one of ``fatal_errors``        none: the exception goes to the server, and a command stops it
+raises a fatal error                  none: the exception goes to the server, and a command stops it
 raises anything else                  in a StepFailed: the code and the details that it has set, or
                                       UNKNOWN and RAISED
 ====================================  ===================================================================
@@ -26,6 +26,7 @@ from paxos_rsm.services.machine.context import (
     ServiceContext,
     uuids_of,
 )
+from paxos_rsm.services.machine.host_errors import is_fatal
 from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.machine.sources import StepInputs
 from paxos_rsm.services.machine.step_failure import StepFailed
@@ -33,6 +34,7 @@ from paxos_rsm.services.machine.streams import StreamRun
 from paxos_rsm.services.machine.terms import normalized
 from paxos_rsm.services.messages.calls import NO_ANSWER, decode_call, failure, success
 from paxos_rsm.services.messages.schema import UserMethod, wrong_message
+from paxos_rsm.services.write_checks import hide_checks
 from paxos_rsm.util.running import RUNNING
 from paxos_rsm.v1.servicer_pb2 import ServiceCall
 
@@ -82,7 +84,8 @@ def execute(
     RUNNING.code = (machine, uuids)  # as in `run_as`, which would cost every call another frame
     try:
         function = getattr(machine, local_method.name)
-        response = function(local_method.request_type.FromString(request), context)
+        RUNNING.request = local_method.request_type.FromString(request)
+        response = function(RUNNING.request, context)
         if isinstance(context, StreamRun):
             context.collect(local_method, response)
             response = local_method.response_type()  # an empty response ends the stream
@@ -92,15 +95,16 @@ def execute(
             return success(normalized(logged_method.response_type, response.SerializePartialToString()))
     except MethodEnded:
         pass
-    except machine.fatal_errors as error:
-        vars(error)[RAISED_IN] = local_method.name
-        raise
     except Exception as error:
+        hide_checks(error)
+        if is_fatal(machine.fatal_errors, error):
+            vars(error)[RAISED_IN] = local_method.name
+            raise
         context.message = _details_after(error, context)
         raise StepFailed(error, _result_without_response(context)) from None
     finally:
         response = None  # closes a stream that was cut off, so that its `finally` has the logged time
-        RUNNING.code = outer_code
+        RUNNING.code, RUNNING.request = outer_code, None
     return _result_without_response(context)
 
 

@@ -13,6 +13,7 @@ from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.slices import Slices
 from paxos_rsm.services.machine.loss_check import LossCheck
 from paxos_rsm.services.machine.observer import CallObserver
+from paxos_rsm.services.machine.rests import Rests
 from paxos_rsm.services.machine.streams import StreamLimits
 from paxos_rsm.util.structs import mutable
 
@@ -115,6 +116,7 @@ class LocalState:
 
     stream_limits: StreamLimits = field(default_factory=StreamLimits)
     exceptions: ExceptionCounts = field(default_factory=ExceptionCounts)
+    rests: Rests = field(default_factory=Rests)
     deadline_frames: DeadlineFrames = field(default_factory=DeadlineFrames)
     load_watch: LoadWatch = field(default_factory=LoadWatch)
     loss_check: LossCheck = field(default_factory=LossCheck)
@@ -124,6 +126,10 @@ class LocalState:
     """Replaces the threads of a task. Only a simulator sets it."""
     clock: Callable[[], float] = float
     """Times steps and undos, in seconds, and decides no command's result. Outside of a server, it stands still."""
+    cpu_clock: Callable[[], float] = float
+    """The same for the CPU time of the thread."""
+    running_step: tuple[str, int] | None = None
+    """The method and the slot of the user's step that is running, if its time is limited."""
     retries_with_new_code: bool = True
     """Whether new terms make the failed scheduled commands due. Only a tool that compares two dumps clears it."""
     limits_undos: bool = True

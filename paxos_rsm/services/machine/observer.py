@@ -30,6 +30,9 @@ class CallObserver:
     def note_writing_query(self, method: UserMethod, attribute: str) -> None:
         """Learns of a query that fails because it has changed this attribute. The state no longer shows that."""
 
+    def note_undone_abort(self, place: str) -> None:
+        """Learns of an abort just before its undo. ``place`` says where the command may have written first."""
+
     def repeating(self) -> AbstractContextManager[None]:
         """Surrounds the steps that an undo repeats."""
         return nullcontext()

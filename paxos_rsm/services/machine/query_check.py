@@ -1,6 +1,7 @@
 """Keeps a query from changing a declared state, which would change only the member that answers it.
 
-It compares the identity and the length of each attribute, so it misses an edit of a record or of a dict's value.
+A write check ends the query just before it changes a stored object (``write_checks/watches.py``). For what that does
+not see, this compares the identity and the length of each attribute afterwards.
 
 =====================================  ==========  =================================================================
 the query has                          its result  the state
@@ -17,6 +18,7 @@ from typing import Any, TypeAlias
 
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.local_state import LocalState
+from paxos_rsm.services.machine.rests import OWED_S_MAX
 from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.machine.undo import undo
 from paxos_rsm.services.machine.undo_log import UndoLog
@@ -24,16 +26,12 @@ from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages.calls import failure
 from paxos_rsm.services.messages.schema import UserMethod
 from paxos_rsm.services.state.declared.built_in import MUTABLE_CONTAINERS
+from paxos_rsm.services.write_checks import QueryWatch
 
 log = logging.getLogger(__name__)
 
 HAS_WRITTEN = failure(StatusCode.UNKNOWN, "this query has tried to change the state; see the server log")
 REMEDY = "Leave the state alone in this query, or make it a command"
-REST_UNDOS = 4
-"""After an undo, the query's method owes a rest of this many times its duration. Otherwise a burst of such queries
-would stop the member."""
-OWED_S_MAX = 0.2
-"""Seconds of rest that a method may owe and still run, so that an occasional quick undo fails no other call."""
 
 _ABSENT = object()
 _NO_CONTAINER = -1
@@ -49,15 +47,15 @@ class QueryCheck:
         self._undo_log = undo_log
         self._upgrades = upgrades
         self._local = local
-        self._rests_until: dict[str, float] = {}
-        """By path, the time at which a method owes no more rest."""
+        self._watch = QueryWatch(undo_log.declaration)
+        self._began_at = 0.0
 
     def is_resting(self, method: UserMethod) -> bool:
         """Whether a method must fail without running."""
-        rests_until = self._rests_until.get(method.path)
-        return rests_until is not None and rests_until - self._local.clock() > OWED_S_MAX
+        rests = self._local.rests
+        return method.path in rests.by_path and rests.owed_s(method.path, self._local.clock()) > OWED_S_MAX
 
-    def before_query(self, machine: UsersService) -> AttributeSizes:
+    def before_query(self, machine: UsersService, method: UserMethod) -> AttributeSizes:
         if self._undoes():
             self._undo_log.prepare(machine)
         attributes = vars(machine)
@@ -65,25 +63,23 @@ class QueryCheck:
         for name in self._undo_log.declaration.attributes:
             value: Any = attributes.get(name, _ABSENT)
             sizes.append((name, value, len(value) if type(value) in MUTABLE_CONTAINERS else _NO_CONTAINER))
+        self._began_at = self._local.clock()
+        self._watch.begin(machine, method.path)
         return sizes
 
     def after_query(self, machine: UsersService, method: UserMethod, before: AttributeSizes) -> bool:
         """Takes back what the query has changed. Returns whether its result may stand."""
+        self._watch.end()
         changed = _take_back_changes(vars(machine), before)
-        if changed is None:
+        attribute = self._watch.refused or changed
+        if attribute is None:
             return True
-        log.error("the query %s has changed self.%s, so it fails. %s", method.path, changed, REMEDY)
-        self._local.observer.note_writing_query(method, changed)
-        if self._undoes():
-            self._undo(machine, method.path)
+        log.error("the query %s has changed self.%s, so it fails. %s", method.path, attribute, REMEDY)
+        self._local.observer.note_writing_query(method, attribute)
+        if changed is not None and self._undoes():
+            undo(machine, self._undo_log, self._local, method.path, REMEDY)
+        self._local.rests.add(method.path, self._began_at, self._local.clock())  # a search takes long too
         return False
-
-    def _undo(self, machine: UsersService, path: str) -> None:
-        began_at = self._local.clock()
-        owed_s = max(0, self._rests_until.get(path, began_at) - began_at)
-        undo(machine, self._undo_log, self._local, path, REMEDY)
-        ended_at = self._local.clock()
-        self._rests_until[path] = ended_at + owed_s + REST_UNDOS * (ended_at - began_at)
 
     def _undoes(self) -> bool:
         terms = self._upgrades.terms

@@ -1,5 +1,6 @@
 """What the parts of a ServiceMachine use of it. They get it as an argument, and never import its class."""
 
+from collections.abc import Collection
 from inspect import getattr_static
 from typing import Any, Protocol
 
@@ -15,6 +16,7 @@ class UsersService(HasVersions, HasState, Protocol):
     idempotency_bytes: int
     fatal_errors: tuple[type[Exception], ...]
     undo_exceptions: bool
+    keep_changes_on_abort: Collection[str] | None
     time_ms: int
 
 

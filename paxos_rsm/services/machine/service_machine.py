@@ -17,6 +17,7 @@ from paxos_rsm.services.machine.deadlines import ServiceDeadlines
 from paxos_rsm.services.machine.direct_calls import guard_methods
 from paxos_rsm.services.machine.dispatch import Dispatcher
 from paxos_rsm.services.machine.hooks import wrap_hooks
+from paxos_rsm.services.machine.host_errors import HOST_ERRORS
 from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.receipts import Receipts
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
@@ -30,6 +31,7 @@ from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.state.codec import DeclaredCodec, HandWrittenCodec, StateCodec
 from paxos_rsm.services.state.declared.declaration import declaration_of
+from paxos_rsm.services.write_checks import CheckedProgram, checked_program
 from paxos_rsm.util.protobuf import sort_maps_in_any
 from paxos_rsm.util.running import run_as
 from paxos_rsm.util.structs import record
@@ -40,6 +42,7 @@ from paxos_rsm.util.time_reads import TIME_READS
 class ServiceParts:
     """What a ServiceMachine owns besides the user's attributes."""
 
+    program: CheckedProgram
     local: LocalState
     upgrades: Upgrades
     receipts: Receipts
@@ -72,8 +75,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     raises AttributeError. None of that applies to a class that defines :meth:`dump` and :meth:`load`.
 
     A method with :func:`no_side_effects`, or with ``option idempotency_level = NO_SIDE_EFFECTS`` in its proto, is a
-    linearizable query. The others are commands, which run on every member and must be deterministic. An exception
-    fails the call, and undoes its changes to a declared state. An abort undoes nothing.
+    linearizable query. The others are commands, which run on every member and must be deterministic. A command
+    that fails, by an abort or by an exception, leaves a declared state as it was.
     For work that happens later, or in another system, see :func:`scheduled` and :func:`task`.
     Any change of the code deploys by a rolling restart.
 
@@ -83,10 +86,18 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     metadata_keys: Collection[str] = ()
     """The metadata of plain gRPC calls that methods see, besides ``idempotency-key``. It is written to the log."""
     unordered_maps: Collection[str] = ()  # has no effect, but old logs need the classes that set it unchanged
-    fatal_errors: tuple[type[Exception], ...] = (MemoryError, OSError, RecursionError, ImportError)
-    """Exceptions that other members may not meet. In a command, they stop this member, as in any raw machine."""
+    fatal_errors: tuple[type[Exception], ...] = HOST_ERRORS
+    """Exceptions that other members may not meet. In a command, they stop this member, as in any raw machine.
+
+    The default spares those that a request causes on every host, such as your own ``raise PermissionError``.
+    """
     undo_exceptions: bool = True
-    """Whether an exception undoes the changes to a declared state. Each undo costs every member a load of the state."""
+    """Whether exceptions and aborts undo the changes to a declared state. Each undo costs a load of the state."""
+    keep_changes_on_abort: Collection[str] | None = None
+    """The commands whose changes stay if they abort, such as ``["Login"]`` for a count of failed logins.
+
+    Without a list, a cluster keeps its present one. A new cluster has an empty one.
+    """
     idempotency_ms: int = 120_000
     """Minimum milliseconds for which a call with the same ``idempotency-key`` gets the first result.
 
@@ -142,6 +153,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
         guard_methods(cls, schema)
         declaration = declaration_of(cls, ServiceMachine)
         codec: StateCodec = HandWrittenCodec() if declaration is None else DeclaredCodec(declaration)
+        program = checked_program(cls, () if declaration is None else tuple(declaration.classes.by_class))
         local = LocalState()
         upgrades = Upgrades(schema, codec)
         receipts = Receipts()
@@ -153,12 +165,15 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
         deadlines = ServiceDeadlines(steps)
         schedule = CallSchedule(declaration) if declaration is not None and declaration.marked else None
         self.__parts = ServiceParts(
+            program=program,
             local=local,
             upgrades=upgrades,
             receipts=receipts,
             sources=sources,
             steps=steps,
-            dispatcher=Dispatcher(schema, upgrades, receipts, local, sources, steps, deadlines, schedule),
+            dispatcher=Dispatcher(
+                schema, upgrades, receipts, local, sources, steps, deadlines, schedule, program
+            ),
             snapshots=Snapshots(codec, upgrades, receipts, local, sources, steps, deadlines),
             declared=codec if isinstance(codec, DeclaredCodec) else None,
             schedule=schedule,

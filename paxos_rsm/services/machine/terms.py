@@ -5,7 +5,7 @@ log has the terms, and every member *normalizes* requests and responses with the
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cache
 
 from google.protobuf.descriptor_pool import DescriptorPool
@@ -50,6 +50,14 @@ class Terms:
         )
         self.undoes_exceptions = message.undo_exceptions
         self.methods = _methods_in(message.files)
+        self.kept_aborts = frozenset(message.kept_aborts) if message.undo_aborts else None
+        """The names of the methods whose aborts keep their changes. None: all do, as before format 4."""
+        self.undone_aborts = frozenset(
+            path
+            for path, method in self.methods.items()
+            if self.kept_aborts is not None and method.name not in self.kept_aborts
+        )
+        """The paths of the other methods."""
 
     def check_code(self, local_terms: "Terms", implemented: Mapping[str, UserMethod]) -> None:
         """Raises MachineFailed if code with ``local_terms`` cannot follow these, or has forgotten its new version.
@@ -109,13 +117,19 @@ def _methods_in(files: Iterable[bytes]) -> Mapping[str, UserMethod]:
 
 
 def terms_of(
-    machine: UsersService, schema: ServiceSchema, name: TermsName | None = None, shape: bytes = b""
+    machine: UsersService,
+    schema: ServiceSchema,
+    name: TermsName | None = None,
+    shape: bytes = b"",
+    earlier: Terms | None = None,
 ) -> Terms:
     """Returns the terms that the local code would log. A caller that needs only their methods can omit the rest.
 
     It reads only settings, so a class will do as ``machine``.
     """
     name = name or TermsName(machine.code_version, format=FORMAT)
+    undoes_exceptions = name.format >= THIRD_FORMAT and bool(shape) and machine.undo_exceptions
+    kept_aborts = _kept_aborts(machine, earlier) if undoes_exceptions and name.format >= FORMAT else None
     message = ServiceTerms(
         format=name.format,
         code_version=name.version,
@@ -126,9 +140,18 @@ def terms_of(
         idempotency_ms=machine.idempotency_ms,
         idempotency_bytes=machine.idempotency_bytes,
         shape=shape,
-        undo_exceptions=name.format >= THIRD_FORMAT and bool(shape) and machine.undo_exceptions,
+        undo_exceptions=undoes_exceptions,
+        undo_aborts=kept_aborts is not None,
+        kept_aborts=sorted(kept_aborts or ()),
     )
     return decode_terms(message.SerializeToString())
+
+
+def _kept_aborts(machine: UsersService, earlier: Terms | None) -> Collection[str] | None:
+    """A class without a list inherits that of the cluster. So neither an upgrade nor a rollback changes it."""
+    if machine.keep_changes_on_abort is not None:
+        return set(machine.keep_changes_on_abort)
+    return () if earlier is None else earlier.kept_aborts
 
 
 def normalized(message_type: type[Message], data: bytes) -> bytes:

@@ -6,15 +6,18 @@ member then keeps the state that its callers have seen, with the failed call's c
 
 import logging
 import time
+from functools import partial
 from operator import call
 
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.services.machine.host_errors import on_new_stack
 from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.machine.sources import run_step
 from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.undo_log import Step, UndoLog
 from paxos_rsm.services.state.declared.dumps import load_state
+from paxos_rsm.services.write_checks import LOOSE
 from paxos_rsm.util.muted_logs import muted_logs
 from paxos_rsm.util.running import RUNNING, run_as
 
@@ -27,16 +30,20 @@ UNSAVABLE = "the state cannot be saved"
 INEXACT = "earlier commands give other results after a load. ServiceTester names the cause"
 
 
-def undo(machine: UsersService, undo_log: UndoLog, local: LocalState, name: str, remedy: str) -> None:
-    """Returns the state to that after the latest step in ``undo_log``.
+def undo(machine: UsersService, undo_log: UndoLog, local: LocalState, name: str, remedy: str) -> bool:
+    """Returns the state to that after the latest step in ``undo_log``, and says whether that has worked.
 
     ``name`` is the failed call, and ``remedy`` tells its author how to avoid the delay.
     """
     if undo_log.dump is None:
         log.error(NOT_UNDONE, name, UNSAVABLE)
-        return
+        return False
     began_at = time.monotonic()
-    problem = _try_rebuilding(machine, undo_log, undo_log.dump, local)
+    rebuild = partial(_try_rebuilding, machine, undo_log, undo_log.dump, local)
+    try:
+        problem = rebuild()
+    except RecursionError:  # an earlier step has needed nearly all of the stack
+        problem = on_new_stack(rebuild)
     took_s = time.monotonic() - began_at
     if problem is None:
         undo_log.note_repeated()
@@ -44,6 +51,7 @@ def undo(machine: UsersService, undo_log: UndoLog, local: LocalState, name: str,
     else:
         undo_log.begin_with(None)
         log.error(NOT_UNDONE, name, problem)
+    return problem is None
 
 
 def _try_rebuilding(machine: UsersService, undo_log: UndoLog, dump: bytes, local: LocalState) -> str | None:
@@ -51,7 +59,7 @@ def _try_rebuilding(machine: UsersService, undo_log: UndoLog, dump: bytes, local
     attributes = vars(machine)
     former_attributes = attributes.copy()
     time_ms, version = attributes.get("time_ms", 0), machine.cluster_version
-    is_exact = False
+    terms_format, is_exact = RUNNING.format, False
     try:
         with muted_logs(), local.observer.repeating():
             run_as(
@@ -63,7 +71,7 @@ def _try_rebuilding(machine: UsersService, undo_log: UndoLog, dump: bytes, local
     except MachineFailed as error:
         return str(error)
     finally:
-        RUNNING.format = 0
+        RUNNING.format, LOOSE.values = terms_format, None
         machine.time_ms, machine.cluster_version = time_ms, version
         if not is_exact:
             for name in attributes.keys() - former_attributes.keys():  # other threads read the rest

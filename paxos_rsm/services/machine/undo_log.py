@@ -23,6 +23,8 @@ STEP_BYTES = 400
 """Bytes of Python's objects for one step, without its request."""
 BYTES_PER_S = 10 << 20
 """A slow step counts as this many bytes for each of its seconds, because an undo spends that time again."""
+CPU_CLOCK_STEPS = 16
+"""Steps between two readings of the CPU time, each of which is a system call."""
 STEPS_BYTES_MIN = 2 << 20
 """Bytes of steps that cause no new dump, however small the state is."""
 STEPS_PER_DUMP = 4
@@ -58,6 +60,8 @@ class UndoLog:
         self._free_bytes = 0
         """Bytes of further steps after which the next dump is due."""
         self._child: _ChildDump | None = None
+        self._cpu_s = 0.0
+        """The thread's CPU time at its latest reading."""
 
     def begin_with(self, dump: bytes | None) -> None:
         """Call this when the state has changed without a step. With None, the next step dumps it afresh.
@@ -73,8 +77,10 @@ class UndoLog:
     def add(self, step: Step, request_bytes: int, took_s: float) -> None:
         self.steps.append(step)
         size_bytes = STEP_BYTES + request_bytes
-        if took_s * BYTES_PER_S > size_bytes:
-            size_bytes = round(took_s * BYTES_PER_S)
+        if took_s * BYTES_PER_S > size_bytes or not len(self.steps) % CPU_CLOCK_STEPS:
+            # A busy host may have paused the step. A dump for that would only make the host busier.
+            earlier_s, self._cpu_s = self._cpu_s, self._local.cpu_clock()
+            size_bytes = max(size_bytes, round(min(took_s, self._cpu_s - earlier_s) * BYTES_PER_S))
         self._steps_bytes += size_bytes
         self._free_bytes -= size_bytes
 
@@ -117,6 +123,13 @@ class UndoLog:
 
     def _dump_of(self, machine: UsersService) -> bytes:
         return run_as((machine, None), dump_state, self.declaration, machine)
+
+    def try_dump(self, machine: UsersService) -> bytes | None:
+        """Returns the present state's dump, or None if that cannot be saved."""
+        try:
+            return self._dump_of(machine)
+        except TypeError:
+            return None
 
     def dump_here(self, machine: UsersService) -> None:
         try:

@@ -46,6 +46,11 @@ from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 WORK = WorkEntry()
 FIRST_STATE_BYTES_MAX = 64 << 10
 """Maximum bytes of the dump that the first terms carry."""
+CHOOSE_ABORTS = (
+    "in this cluster, a command that aborts has so far kept its changes. With changed code, an abort undoes them. List "
+    'the methods whose changes must stay in {}, as in keep_changes_on_abort = ["Login"] for a count of failed logins. '
+    "If there are none, write keep_changes_on_abort = [] (docs/reference/services.md#aborts)"
+)
 
 
 def old_log_error(version: int) -> MachineFailed:
@@ -67,6 +72,7 @@ class Upgrades(LoggedTerms):
         """The latest terms in the log."""
         self.serving: Terms | None = None
         """The same, but only while this member executes commands under them."""
+        self.is_in_server = False
         self.old_dump: bytes | None = None
         """While the code is new: the earlier code's dump. Snapshots keep it, so that this code can still start."""
         self.offers_state = bool(codec.shape)
@@ -132,6 +138,7 @@ class Upgrades(LoggedTerms):
         paused = ServiceTerms.FromString(stored).paused
         terms = decode_terms(paused or stored)
         _refuse_leftover_promise(machine, terms.name)
+        self._require_choice_of_aborts(machine, terms)
         self.terms = terms
         code = self._code_under(machine, terms)
         if self._is_made_for_later_terms(terms):
@@ -146,6 +153,19 @@ class Upgrades(LoggedTerms):
         if terms.code_version == code.version and not self._codec.shape:
             # A hand-written `load` may read a declared state only in a version that expects it.
             self._codec.check_shape(machine, terms.shape, terms.code_version)
+
+    def _require_choice_of_aborts(self, machine: UsersService, terms: Terms) -> None:
+        """Raises MachineFailed for changed code that would leave a cluster on the rule of format 3 unnoticed."""
+        could_undo = self.is_in_server and bool(self._codec.shape) and machine.undo_exceptions
+        if not could_undo or terms.kept_aborts is not None or machine.keep_changes_on_abort is not None:
+            return
+        code = self._code_under(machine, terms)
+        is_changed = code.version > terms.code_version or not code.fits(terms.name)
+        is_replaced = any(
+            each > terms.name and each.program != terms.name.program for each in self.stored_offers
+        )
+        if is_changed and not is_replaced:
+            raise MachineFailed(CHOOSE_ABORTS.format(type(machine).__name__))
 
     def _is_made_for_later_terms(self, terms: Terms) -> bool:
         """Whether this code cannot follow a snapshot's terms, but the log replaces them by others of their version.
@@ -268,7 +288,7 @@ class Upgrades(LoggedTerms):
         lowest = versions[VERSION]
         name = self._name_to_offer(machine, versions, others)
         if name is not None:
-            terms = terms_of(machine, self._schema, name, self._codec.shape)
+            terms = terms_of(machine, self._schema, name, self._codec.shape, earlier=self.terms)
             form = terms.encoded
             if self.terms is None and name.format > THIRD_FORMAT:
                 form += ServiceTerms(first_state=self._first_state(machine)).SerializeToString()

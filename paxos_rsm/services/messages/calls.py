@@ -208,6 +208,8 @@ def _is_valid(trailer: ServiceCall.Header) -> bool:
     return trailer.key.endswith("-bin") or PRINTABLE.fullmatch(trailer.value) is not None
 
 
+SUCCESS_PREFIX = success(b"")[:-1]
+"""The start of every result with a response, and of no other."""
 STARTING = failure(StatusCode.UNAVAILABLE, "not executed: the service is starting")
 FULL = failure(StatusCode.RESOURCE_EXHAUSTED, "not executed: recent idempotency keys fill idempotency_bytes")
 UNEXECUTED_RESULTS = (STARTING, FULL)

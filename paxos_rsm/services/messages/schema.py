@@ -219,7 +219,7 @@ class ServiceSchema:
         request_types = [method.request_type for method in self.methods.values()]
         response_types = [method.response_type for method in self.methods.values()]
         dropped = []
-        for message in _reachable_messages(each.DESCRIPTOR for each in request_types + response_types):
+        for message in reachable_messages(each.DESCRIPTOR for each in request_types + response_types):
             extensions = message.file.pool.FindAllExtensions(message)
             dropped += [each.full_name for each in extensions if each.file.name not in self.file_names]
         return sorted(dropped)
@@ -233,7 +233,7 @@ def inner_messages(messages: Iterable[Descriptor]) -> set[Descriptor]:
     return {field.message_type for message in messages for field in message.fields if field.message_type}
 
 
-def _reachable_messages(roots: Iterable[Descriptor]) -> set[Descriptor]:
+def reachable_messages(roots: Iterable[Descriptor]) -> set[Descriptor]:
     """Returns these messages, and all messages in them, at any depth."""
     messages: set[Descriptor] = set()
     new_messages = set(roots)
@@ -244,7 +244,7 @@ def _reachable_messages(roots: Iterable[Descriptor]) -> set[Descriptor]:
 
 
 def can_have_map(message: Descriptor) -> bool:
-    return any(each.GetOptions().map_entry for each in _reachable_messages([message]))
+    return any(each.GetOptions().map_entry for each in reachable_messages([message]))
 
 
 def is_map(field: Descriptor) -> bool:

@@ -25,6 +25,7 @@ from paxos_rsm.services.messages.calls import CALLER, decode_call, metadata_of
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.messages.text import call_text, result_text
 from paxos_rsm.services.port.grpc_port import ServicePort
+from paxos_rsm.services.port.hang_watch import watching_for_hangs
 from paxos_rsm.services.port.objections import objections_to
 from paxos_rsm.services.port.state_hasher import DeclaredHasher
 from paxos_rsm.services.port.task_summaries import task_summary
@@ -120,11 +121,16 @@ class ServiceHosting(Hosting):
             check_unsaved_helpers(self.machine, declared.declaration)
         self.objections = objections_to(self.machine)
         refuse_direct_calls(self.machine)
-        local_state_of(self.machine).clock = time.monotonic  # before the log is executed again
+        parts = parts_of(self.machine)
+        parts.program.require_same_results()
+        parts.upgrades.is_in_server = True
+        parts.local.clock = time.monotonic  # before the log is executed again
+        parts.local.cpu_clock = time.thread_time
 
     def start_helpers(
         self, stops: ExitStack, tuning: Tuning, kept: set[int], on_failed: Callable[[Exception], None]
     ) -> None:
+        stops.enter_context(watching_for_hangs(local_state_of(self.machine)))
         if schema_of(type(self.machine)).unreplicated:
             self._collector.enable()
         is_declared = declared_codec_of(self.machine) is not None  # so all of it is in this process's memory

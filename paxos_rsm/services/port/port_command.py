@@ -19,11 +19,12 @@ from paxos_rsm.net.builtin.metadata import encode_metadata
 from paxos_rsm.net.builtin.server_call import ServerCall
 from paxos_rsm.services.messages import calls
 from paxos_rsm.services.port.resources import PortResources
+from paxos_rsm.services.port.resting import RestingCall
 
 NO_LEADER = "not executed: this server has no leader; use another one"
 
 
-class PortCommand:
+class PortCommand(RestingCall):
     """A call that waits for the result of its command. Implements Waiter and Expiring.
 
     Its command counts against the port's capacity until the call ends, however that happens.
@@ -32,6 +33,7 @@ class PortCommand:
     def __init__(self, port: PortResources, call: ServerCall, command: bytes, *, has_key: bool) -> None:
         self._port = port
         self._call = call
+        self.path, self.connection = call.path, call.connection
         self._command = command
         self._has_key = has_key
         port.free_command_bytes -= len(command)
@@ -77,6 +79,7 @@ class PortCommand:
         """Sends the result to the caller as soon as there is memory for it."""
         call = self._call
         self._port.client.forget(self)
+        self._port.resting.note_result(self, self._command, result)
         if not self._port.reserve_for_result(call, result, partial(self.set_result, result)):
             return
         try:

@@ -8,6 +8,7 @@ from paxos_rsm.calls.embedded_client import TIMEOUT_S, EmbeddedClient
 from paxos_rsm.calls.reads.queries import Queries
 from paxos_rsm.net.builtin.server_call import ServerCall
 from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.services.port.resting import RestingMethods
 
 
 class PortResources:
@@ -23,6 +24,8 @@ class PortResources:
         self.machine = machine
         self.queries = queries
         self.client = client
+        self.resting = RestingMethods(machine)
+        client.choose_ready = self.resting.ready
         self.awaiting_leader = Deadlines(TIMEOUT_S)
         """The calls that need a leader: for a read index, for a new time, or to send a command to."""
         self.free_command_bytes = pending_bytes_max

@@ -33,7 +33,7 @@ OMITTED_PHRASES = (" hears n", " on disk", " written")
 
 _UNORDERED = "the code is not deterministic: use sorted() where a library gets a set, or makes a text of one"
 SERVICE_ADVICE = {
-    "apply raised": "check the request, and call context.abort before any change: an abort undoes nothing",
+    "apply raised": "answer an invalid request with context.abort. If that follows a change, set keep_changes_on_abort",
     "query raised": "answer an invalid request with context.abort",
     "snapshot raised": "dump must accept every state. Serialize messages first, and do not use vars(self)",
     "not deterministic": "a command may use only its request and the service's own state. Read the clock and draw IDs "

@@ -1,7 +1,7 @@
 """Makes a service fail at the mistakes that a member tolerates. ``allow_exceptions=True`` turns this off."""
 
 from collections.abc import Callable
-from functools import partial
+from functools import partial, update_wrapper
 from typing import Any
 
 from google.protobuf.message import Message
@@ -14,15 +14,21 @@ from paxos_rsm.services.messages.schema import schema_of
 def make_strict(machine: ServiceMachine) -> None:
     """Lets every exception of a method escape, and raises one if a method aborts after it has changed the state.
 
-    A declared state also refuses a field that its class does not declare.
+    A class allows such aborts by ``keep_changes_on_abort``, as in a ServiceTester. A declared state also refuses a
+    field that its class does not declare.
     """
     machine.fatal_errors = (Exception,)
     declared = declared_codec_of(machine)
     if declared is not None:
         declared.is_strict = True
+    listed = machine.keep_changes_on_abort
+    if listed is not None and declared is not None and machine.undo_exceptions:
+        return
     for each in schema_of(type(machine)).methods.values():
-        method = getattr(machine, each.name)
-        setattr(machine, each.name, partial(_call_strictly, machine, each.name, method))
+        if each.name not in (listed or ()):
+            method = getattr(machine, each.name)
+            strict = partial(_call_strictly, machine, each.name, method)
+            setattr(machine, each.name, update_wrapper(strict, method))
 
 
 def _call_strictly(

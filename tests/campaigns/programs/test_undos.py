@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.testing.engine.runner import results
 from tests.campaigns.worlds import planned
 
-SITUATIONS = {"a failed deadline", "a pause", "a repair"}
+SITUATIONS = {"a failed deadline", "a pause", "a repair", "an abort in a slot that defers commands"}
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Commands and deadlines of a service raise exceptions, beside faults, snapshots, a repair and an upgrade's pause.
+"""Commands abort or raise, and deadlines raise, beside faults, snapshots, a repair and an upgrade's pause.
 
 Each member has another undo log: it has restarted, loaded a snapshot, copied a state or converted one.
 """
@@ -11,7 +11,7 @@ from math import inf
 from paxos_rsm.config import Tuning
 from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.net.builtin.channel import Channel
-from paxos_rsm.net.builtin.codes import RpcError
+from paxos_rsm.net.builtin.codes import RpcError, StatusCode
 from paxos_rsm.services.machine.execution import RAISED
 from paxos_rsm.services.machine.service_machine import parts_of, upgrades_of
 from paxos_rsm.services.messages.calls import IDEMPOTENCY_KEY
@@ -32,6 +32,8 @@ message Ticket {
   uint32 check_ms = 4;    // if set, a deadline follows after this time. It fails at first if that is odd
   string odd_member = 5;  // it alone notes the key, which no result shows
   bytes padding = 6;
+  bool aborts = 7;
+  bool is_late = 8;       // it aborts after its first change
 }
 """
 DRAW = "/raffle.Raffle/Draw"
@@ -45,6 +47,7 @@ PADDING_BYTES = 1000
 """So that a member takes a snapshot every few seconds."""
 DEBRIS = "debris"
 """What only a failing step stores."""
+REFUSED = "refused"
 TRANSIENT = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "UNKNOWN")
 
 stubs = compiled("raffle", PROTO)
@@ -61,7 +64,11 @@ class Raffle(ServiceMachine, stubs.RaffleServicer):
     odd_keys: list[str] = []  # noqa: RUF012
 
     def Draw(self, request, context):
+        if request.aborts and not request.is_late:
+            context.abort(StatusCode.ABORTED, REFUSED)
         self.numbers[request.key] = str(uuid.uuid4())
+        if request.aborts:
+            context.abort(StatusCode.ABORTED, REFUSED)
         if request.odd_member == here().machine.name:
             self.odd_keys.append(request.key)
         if request.check_ms:
@@ -148,8 +155,8 @@ class Booth:
                 DRAW, ticket.SerializeToString(), timeout_s=CALL_S, metadata=metadata
             )
         except RpcError as error:
-            if error.details == RAISED:
-                assert ticket.fails, f"the valid ticket {ticket.key} has failed"
+            if error.details in (RAISED, REFUSED):
+                assert ticket.fails or ticket.aborts, f"the valid ticket {ticket.key} has failed"
                 self.failed.add(ticket.key)
                 return True
             if error.code.name not in TRANSIENT:
@@ -157,7 +164,7 @@ class Booth:
             return False
         finally:
             await channel.close()
-        assert not ticket.fails, f"the ticket {ticket.key} has not failed"
+        assert True not in (ticket.fails, ticket.aborts), f"the ticket {ticket.key} has not failed"
         self.told[ticket.key] = Ticket.FromString(response).number
         if ticket.check_ms:
             self.to_check.add(ticket.key)
@@ -173,7 +180,10 @@ class Booth:
                 assert not replica.repair.stand_by_s, f"an undo has made the state of {name} differ"
             if upgrades_of(service).is_paused:
                 self.reached("a pause")
-            if parts_of(service).steps.undone_in.keys() > {DRAW}:
+            steps = parts_of(service).steps
+            if DRAW in steps.aborted_in and steps.aborted_in[DRAW] == steps.undone_in.get(DRAW):
+                self.reached("an abort in a slot that defers commands")
+            if steps.undone_in.keys() > {DRAW}:
                 self.reached("a failed deadline")
 
     async def until(self, condition, rule):
@@ -199,6 +209,10 @@ async def write(booth):
         tickets = [
             booth.draw(fails=draw.random() < 0.15, check_ms=check_ms) for _ in range(draw.randint(1, 3))
         ]
+        if draw.random() < 0.3:
+            tickets += [
+                booth.draw(aborts=True, is_late=draw.random() < 0.7) for _ in range(draw.randint(1, 4))
+            ]
         await asyncio.gather(*tickets)
         await asyncio.sleep(draw.uniform(0, 1))
 

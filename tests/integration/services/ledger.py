@@ -13,6 +13,7 @@ class Ledger(Till):
     """The note of a request says how its call ends."""
 
     metadata_keys = ("tenant",)
+    keep_changes_on_abort = ("Add",)
 
     def __init__(self):
         super().__init__()

@@ -41,7 +41,7 @@ def outcome(channel, method, request, metadata):
 
 @pytest.mark.parametrize("seed", range(short_or_long(1, 10)))
 def test_the_same_calls_have_the_same_outcomes(seed):
-    rnd, tester, codes = Random(seed), ServiceTester(Ledger, allow_abort_after_change=True), set()
+    rnd, tester, codes = Random(seed), ServiceTester(Ledger), set()
     with LocalCluster(3, machine=Ledger, checked=True) as cluster, ExitStack() as stack:
         plain = [stack.enter_context(grpc.insecure_channel(each)) for each in cluster.endpoints]
         naming = ServiceChannel(cluster.client(timeout_s=TIMEOUT_S), metadata_keys=["tenant", ":caller"])

@@ -134,9 +134,9 @@ def test_a_member_announces_format_2_only_while_the_cluster_has_no_version():
 
 
 @pytest.mark.parametrize("logged_format", [1, 2])
-def test_a_member_announces_format_3_once_all_members_know_it_and_have_its_version(logged_format):
+def test_a_member_announces_the_newest_format_once_all_members_know_it_and_have_its_version(logged_format):
     machine = member(2, (2, logged_format), cluster_version=2)
     offers = {lowest: notice_of(machine, lowest)[-1] for lowest in (0, 1, 2)}
     assert [lowest for lowest, offer in offers.items() if isinstance(offer, NewForm)] == [2]
     terms = servicer_pb2.ServiceTerms.FromString(offers[2].form)
-    assert (terms.code_version, terms.format, terms.serial, bool(terms.program)) == (2, 3, 1, True)
+    assert (terms.code_version, terms.format, terms.serial, bool(terms.program)) == (2, 4, 1, True)

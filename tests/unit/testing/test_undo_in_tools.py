@@ -1,11 +1,13 @@
 """ServiceTester and ``simulate`` undo what a member undoes, and fail at the mistakes that it survives."""
 
+from importlib import import_module
 from unittest import mock
 
 import grpc
 import pytest
 
 from paxos_rsm.testing import ServiceTester, SimulationFailed, simulate
+from tests.support.idioms import ABORT, MISSED, Note, listed, service_of
 from tests.support.till import Entry, Till
 from tests.support.till import stubs as till_stubs
 from tests.support.vault import Order, Vault, call_of, stubs, text_of
@@ -60,16 +62,28 @@ def test_an_undo_keeps_what_a_test_without_comparison_has_changed():
 
 
 @pytest.mark.parametrize("text", ["refuse", "set_code_late"])
-def test_an_abort_after_a_change_fails_the_test_and_names_the_change_and_the_argument(text):
+def test_an_abort_after_a_change_fails_the_test_and_names_the_change_and_the_setting(text):
     tester, call = start()
-    with pytest.raises(AssertionError, match=r"(?s)allow_abort_after_change.*count"):
+    with pytest.raises(AssertionError, match=r"(?s)keep_changes_on_abort.*count"):
         call(text)
-    assert [call("check_first"), tester.machine.count] == ["NOT_FOUND", 1]
+    assert [call("check_first"), tester.machine.count] == ["NOT_FOUND", 0]
 
 
-def test_one_argument_accepts_an_abort_after_a_change():
-    tester, call = start(allow_abort_after_change=True)
-    assert [call("refuse"), tester.machine.count] == ["PERMISSION_DENIED", 1]
+@pytest.mark.parametrize(("names", "count"), [([], 0), (["Do"], 1)])
+def test_the_setting_accepts_an_abort_after_a_change(names, count):
+    tester = ServiceTester(type("Chosen", (Vault,), {"keep_changes_on_abort": names, "__module__": __name__}))
+    with pytest.raises(grpc.RpcError):
+        stubs.VaultStub(tester.channel()).Do(Order(text="refuse"))
+    assert tester.machine.count == count
+
+
+def test_a_missed_write_fails_the_test_and_an_undo_in_vain_warns(tmp_path):
+    cls = service_of(tmp_path, [f"{each}\n{ABORT}" for each in (listed(MISSED)[0], "grow([])")])
+    stub = import_module("idioms_pb2_grpc").IdiomsStub(ServiceTester(cls).channel())
+    with pytest.raises(AssertionError, match="no write check"):
+        stub.Do(Note(text="case0"))
+    with pytest.warns(UserWarning, match="possible write"), pytest.raises(grpc.RpcError):
+        stub.Do(Note(text="case1"))
 
 
 def test_an_abort_after_a_change_also_fails_with_a_hand_written_dump():

@@ -68,6 +68,8 @@ class ProgramSources:
 
     def __init__(self, cls: type) -> None:
         self.hashes: dict[str, str] = {}
+        self.sources: dict[str, tuple[FoundModule, bytes]] = {}
+        """By the name under which a module is imported."""
         self.not_imported: dict[str, tuple[FoundModule, bytes]] = {}
         """The modules that a function may import later, with their source."""
         self._title = cls.__qualname__
@@ -116,6 +118,7 @@ class ProgramSources:
             return
         if module.name != self._local_script:
             self.hashes[module.name] = hash_of(module.name, source)
+        self.sources[name] = module, source
         if name not in sys.modules:
             self.not_imported[name] = module, source
         for imported in imported_names(source, module.package):

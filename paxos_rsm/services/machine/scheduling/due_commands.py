@@ -7,6 +7,12 @@ An undo costs a load of the state, so the failures of a batch share one:
 3. The calls that have raised move to a later time, and the others run again.
 4. If one of those raises now, it is undone and moves too. The rest wait for the next logged time.
 
+A call that was only tried has seen the changes of the failed one, so it may have raised in vain. From format 4 on:
+
+- Step 3 moves only the first failure. The other *suspects* run again, after the calls that have not raised.
+- In step 4, the suspects that have not run move too, ahead of the new failure. So each retry runs at least one more.
+- In step 2, the batch grows to a share of all due calls, so that a backlog costs few undos.
+
 The constants here decide results, so they are permanent.
 """
 
@@ -16,7 +22,9 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from paxos_rsm.machines.base import CLOCK, RAISED_IN, OneShot, Position, Timeout
+from paxos_rsm.machines.upgrade import FORMAT
 from paxos_rsm.services.machine.context import uuids_of
+from paxos_rsm.services.machine.host_errors import is_fatal
 from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.scheduling import repetitions
 from paxos_rsm.services.machine.scheduling.queues import COMMANDS, QueuedCall
@@ -26,10 +34,13 @@ from paxos_rsm.services.machine.sources import StepInputs
 from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.state.declared.values import encode_values
+from paxos_rsm.services.write_checks import hide_checks
 from paxos_rsm.util.running import run_as
 
 BATCH_CALLS = 250
 """Maximum number of scheduled commands for one logged time."""
+BACKLOG_SHARES = 4
+"""A batch with a failure takes one of this many parts of the due calls, if that is more."""
 RETRY_MS = (5_000, 60_000, 600_000, 1_800_000)
 """Minimum delays after the exceptions of a call. The last one repeats."""
 BATCH = "scheduled commands"
@@ -107,11 +118,28 @@ class DueCommands:
         if not failures:
             return
         rest = list(waiting)
+        if self._steps.format >= FORMAT:
+            self._finish_batch(machine, failures, [*rest, *self._more_calls(machine, batch)], frame)
+            return
         failures |= self._try_out(machine, rest, frame)  # 2
         self._undo_and_move(machine, failures, frame.at.slot)  # 3
         failures = self._run_until_failure(machine, iter(rest), frame)
         if failures:
             self._undo_and_move(machine, failures, frame.at.slot)  # 4
+
+    def _more_calls(self, machine: Any, batch: list[QueuedCall]) -> list[QueuedCall]:
+        due = list(self._schedule.queues(machine).due(COMMANDS, machine.time_ms))
+        names = {(each.method, each.key) for each in batch}
+        return [each for each in due[: len(due) // BACKLOG_SHARES] if (each.method, each.key) not in names]
+
+    def _finish_batch(self, machine: Any, first: Failures, rest: list[QueuedCall], frame: FramePlace) -> None:
+        suspects = self._try_out(machine, rest, frame)  # 2
+        self._undo_and_move(machine, first, frame.at.slot)  # 3
+        waiting = iter([*(each for each in rest if each not in suspects), *suspects])
+        failures = self._run_until_failure(machine, waiting, frame)
+        if failures:
+            not_run = {each: suspects[each] for each in waiting if each in suspects}
+            self._undo_and_move(machine, not_run | failures, frame.at.slot)  # 4
 
     def _run_until_failure(self, machine: Any, calls: Iterator[QueuedCall], frame: FramePlace) -> Failures:
         """Leaves the changes of the call that has raised."""
@@ -121,7 +149,9 @@ class DueCommands:
                 args = queues.calls[call.method][call.key]["args"]
                 self._local.observer.note_scheduled_call(call.method, call.key, args)
             try:
-                self._steps.execute(machine, _run_call, (self._schedule, call, frame))
+                self._steps.execute(
+                    machine, _run_call, (self._schedule, call, frame), place=(call.method, frame.at.slot)
+                )
             except StepFailed as failed:
                 return {call: failed.error}
         return {}
@@ -130,7 +160,9 @@ class DueCommands:
         failures = {}
         for call in calls:
             try:
-                self._steps.try_out(machine, _run_call, (self._schedule, call, frame))
+                self._steps.try_out(
+                    machine, _run_call, (self._schedule, call, frame), (call.method, frame.at.slot)
+                )
             except StepFailed as failed:
                 failures[call] = failed.error
         return failures
@@ -168,10 +200,11 @@ def _run_call(
     uuids = _uuids_of_call(inputs, schedule, call, frame)
     try:
         run_as((machine, uuids), lambda: function(machine, **entry["args"]))
-    except machine.fatal_errors as error:
-        vars(error)[RAISED_IN] = call.method
-        raise
     except Exception as error:
+        hide_checks(error)
+        if is_fatal(machine.fatal_errors, error):
+            vars(error)[RAISED_IN] = call.method
+            raise
         if call.key not in queues.calls[call.method]:  # so that it is not lost if the undo does not work
             queues.insert(call.method, call.key, entry)
         raise StepFailed(error) from None

@@ -13,6 +13,7 @@ from paxos_rsm.services.state.declared.declaration import StateDeclaration
 from paxos_rsm.services.state.declared.marked_methods import MarkedMethod
 from paxos_rsm.services.state.declared.problems import Unsavable
 from paxos_rsm.services.state.declared.values import copy_values, encode_values
+from paxos_rsm.services.write_checks import note_write
 from paxos_rsm.util.running import RUNNING
 
 __tracebackhide__ = True  # pytest: show only the user's lines
@@ -74,6 +75,7 @@ class CallSchedule:
 
         if key is None:  # a test that begins with a dump can draw the IDs in that dump again
             key = next(each for each in uuids if each not in queues.calls[name])
+        note_write(f"{name}.schedule")
         if method.is_task:
             entry["id"] = key if order.key is None else next(uuids)
         queues.insert(name, key, entry)
@@ -99,6 +101,7 @@ class CallSchedule:
         entry = queues.remove(method, key)
         if entry is None:
             return False
+        note_write(f"{method}.cancel")
         if has_begun(entry):
             queues.insert(method, entry["id"], entry | {"cancelled": True})  # its result may still come
             return False

@@ -42,7 +42,7 @@ class StateDeclaration:
         self.cls = cls
         self._class_attributes = class_attributes(cls)
         self._machine_attributes = class_attributes(machine)
-        self._unsaved = frozenset(_joined_list(cls, "unsaved_attributes", str))
+        self.unsaved = frozenset(_joined_list(cls, "unsaved_attributes", str))
         self.migrations = _migrations_of(cls)
         """With their versions, in ascending order."""
         self.marked = marked_methods(cls)
@@ -52,7 +52,7 @@ class StateDeclaration:
         hints = self._read_attributes()
         self.attributes = tuple(hints)
         """The names of the state, sorted. Those of the marked methods come last."""
-        self.assignable = frozenset({*hints, *self._unsaved, *self._machine_attributes})
+        self.assignable = frozenset({*hints, *self.unsaved, *self._machine_attributes})
         """Names for which :meth:`check_assignment` is sure to pass, so that a command need not call it."""
         for each in _joined_list(cls, "state_classes", type):
             self.classes.add(each, f"<{each.__name__} in state_classes>")
@@ -136,7 +136,7 @@ class StateDeclaration:
 
     def _is_exempt(self, name: str) -> bool:
         """Whether an attribute is left out on purpose, because it is listed or belongs to ServiceMachine."""
-        if name in self._unsaved or name in OPTIONS:
+        if name in self.unsaved or name in OPTIONS:
             return True
         return name in self._machine_attributes or name.startswith("_ServiceMachine__")
 

@@ -15,6 +15,7 @@ from types import CodeType
 from typing import Any
 
 from paxos_rsm.services.state.declared.records import class_attributes, pydantic_config
+from paxos_rsm.util.plain_code import plain_code
 
 HOOK_NAMES = ("__post_init__", "__attrs_post_init__", "model_post_init")
 
@@ -102,7 +103,7 @@ def _users_code(method: Any) -> Iterator[CodeType]:
         return
     function = inspect.unwrap(function)
     if inspect.isfunction(function) and not str(function.__module__).startswith("pydantic."):
-        yield function.__code__
+        yield plain_code(function)
 
 
 def _assigns(codes: list[CodeType], name: str) -> bool:

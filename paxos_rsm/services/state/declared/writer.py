@@ -36,7 +36,7 @@ INLINE_DEPTH = 32
 """Maximum levels of containers and records around a mutable object that is written in place."""
 DEPTH_MAX = 128
 """Maximum levels around any value. Only immutable values can get beyond INLINE_DEPTH."""
-_PROTOBUF_MODULES = ("google._upb", "google.protobuf.internal.containers")
+PROTOBUF_MODULES = ("google._upb", "google.protobuf.internal.containers")
 
 
 class _Place(enum.Enum):
@@ -80,7 +80,7 @@ class StateWriter:
     def replacement(self, value: object) -> object:
         """Returns what to write instead of a value of an unknown class. It must stay alive. Raises Unsavable."""
         cls = type(value)
-        if cls.__module__.startswith(_PROTOBUF_MODULES):
+        if cls.__module__.startswith(PROTOBUF_MODULES):
             raise Unsavable(
                 f"is a field of a message. Store a copy, made with list() or dict(sorted(...)) {GUIDE}"
             )

@@ -56,9 +56,12 @@ def test_an_undo_does_not_repeat_prints(start, capsys, monkeypatch):
     assert capsys.readouterr().out.count("shouted") == 2
 
 
-def test_an_abort_after_a_change_is_named(start, capsys):
-    do(start(), 1, "refuse")
-    assert "count" in capsys.readouterr().out.partition("has failed after a change")[2]
+def test_an_abort_after_a_change_is_undone_without_a_warning(start, capsys):
+    dev = start()
+    do(dev, 1, "refuse", "note")
+    output = capsys.readouterr().out
+    assert "PERMISSION_DENIED" in output
+    assert "after a change" not in output
 
 
 def test_a_query_that_writes_is_named_but_may_read_a_defaultdict(start, capsys):

@@ -1,0 +1,209 @@
+"""What a command and a query do about the writes that the hooks report.
+
+A write is *certain* if it changes its object, which may or may not be stored. It is *possible* if unknown code runs.
+"""
+
+import threading
+from collections.abc import Iterator, MappingView, MutableMapping, MutableSequence, MutableSet, Sequence
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property
+from inspect import getattr_static
+from typing import Any, TypeAlias
+
+from google.protobuf.message import Message
+
+from paxos_rsm.services.state.declared.built_in import (
+    IMMUTABLE_CONTAINERS,
+    MUTABLE_CONTAINERS,
+    SCALAR_WRITERS,
+)
+from paxos_rsm.services.state.declared.declaration import StateDeclaration
+from paxos_rsm.services.state.declared.records import class_attributes
+from paxos_rsm.services.write_checks import callees
+from paxos_rsm.services.write_checks.search import attribute_with, is_field
+from paxos_rsm.util.running import RUNNING
+
+Site: TypeAlias = tuple[str, int, int, tuple[str, ...]]
+"""The file, the line and the column of a write, and the attributes that lead from ``self`` to its object, if any."""
+
+VIEWS = (MutableMapping, MutableSequence, MutableSet)
+"""A library's container, such as a ChainMap, may pass its writes on to a stored one."""
+
+commands: set["Watch"] = set()
+watches: set["Watch"] = set()
+"""The active watches of all threads: those of commands, and all. While these are empty, no hook is called."""
+
+
+class _Local(threading.local):
+    watch: "Watch | None" = None
+
+
+LOCAL = _Local()
+
+
+class Watch:
+    """Knows which objects may belong to the state of one service. It refers to the service only while it is active."""
+
+    def __init__(self, declaration: StateDeclaration) -> None:
+        self._declaration = declaration
+        self._classes = declaration.classes.by_class
+        self._has_messages = any(issubclass(each, Message) for each in self._classes)
+        self.service: Any = None
+
+    def may_be_state(self, value: object) -> bool:
+        cls = type(value)
+        if cls in MUTABLE_CONTAINERS:
+            unsaved = self._declaration.unsaved
+            return not unsaved or all(vars(self.service).get(name) is not value for name in unsaved)
+        if cls in SCALAR_WRITERS:
+            return False
+        if isinstance(value, Message) or is_field(value):
+            return self._has_messages and value is not RUNNING.request
+        if cls in self._classes:
+            return not isinstance(value, Enum)
+        return value is self.service or isinstance(value, VIEWS)
+
+    def leads_to_state(self, value: Any) -> bool:
+        """Whether unknown code could write to the state through this value."""
+        cls = type(value)
+        if cls in SCALAR_WRITERS or isinstance(value, Enum | type):
+            return False
+        if cls in IMMUTABLE_CONTAINERS:
+            return any(map(self.leads_to_state, value))
+        if isinstance(value, Message) or is_field(value):
+            return self.may_be_state(value)
+        if cls in MUTABLE_CONTAINERS or self.may_be_state(value) or not callees.is_library_class(cls):
+            return True
+        return callable(value) or isinstance(value, Iterator | MappingView)
+
+    def is_saved(self, target: object, name: str) -> bool:
+        """Whether an attribute of the service or of a record is state, and not a cache or a property."""
+        if target is self.service:
+            return name in self._declaration.attributes
+        return not isinstance(getattr_static(type(target), name, None), cached_property)
+
+    def note_write(self, target: object, site: Site) -> None:
+        """Precedes a certain write."""
+
+    def note_possible_write(self, site: Site) -> None:
+        """Precedes a possible write."""
+
+    def note_new_key(self, target: Any, key: object, site: Site) -> None:
+        """Precedes a read that adds a key."""
+
+
+class CommandWatch(Watch):
+    """Learns whether a command may have written. It usually stops at the first write."""
+
+    _site: Site | None = None
+    """The first write of the latest command."""
+    _targets: list[object] | None = None
+
+    def begin(self, service: object, *, keeps_targets: bool) -> None:
+        """With ``keeps_targets``, it watches the whole command, and :meth:`end` returns what that has written to."""
+        self.service, self._site = service, None
+        self._targets = [] if keeps_targets else None
+        LOCAL.watch = self
+        commands.add(self)
+        watches.add(self)
+
+    def end(self) -> Sequence[object]:
+        if self.service is not None:
+            self._stop()
+        targets, self._targets = self._targets, None
+        return targets or ()
+
+    def _stop(self) -> None:
+        self.service = LOCAL.watch = None
+        commands.discard(self)
+        watches.discard(self)
+
+    def note_write(self, target: object, site: Site) -> None:
+        if self._targets is None:
+            self._site = site
+            self._stop()
+        else:
+            self._site = self._site or site
+            self._targets.append(target)
+
+    def note_possible_write(self, site: Site) -> None:
+        self._site = self._site or site
+        if self._targets is None:
+            self._stop()
+
+    def note_new_key(self, target: Any, key: object, site: Site) -> None:
+        self.note_write(target, site)
+
+    def place_of_write(self, method: object) -> str:
+        """Says where the latest command may first have written, or returns "". ``method`` is its function."""
+        if self._site is not None:
+            file_name, line, _, _ = self._site
+            return f"line {line} of {file_name}" if line else file_name
+        return "" if callees.is_checked(method) else "code without write checks"
+
+    def is_any_stored(self, service: object, targets: Sequence[object]) -> bool:
+        """Unlike the place of a write, this is the same on every member."""
+        if any(each is service for each in targets):
+            return True
+        return bool(targets) and attribute_with(self._declaration, service, targets) is not None
+
+
+class QueryWrites(Exception):
+    """Ends a query just before it changes a stored value."""
+
+
+class QueryWatch(Watch):
+    """Refuses a query's certain writes to the state. Everything here is local to the member.
+
+    Only a search tells whether an object is stored. So a line that has once changed a copy is trusted from then on,
+    unless its function takes the object from the state.
+    """
+
+    def __init__(self, declaration: StateDeclaration) -> None:
+        super().__init__(declaration)
+        self.refused: str | None = None
+        """The attribute that the latest query has tried to change."""
+        self._path = ""
+        self._outer: Watch | None = None
+        self._trusted: set[tuple[str, Site]] = set()
+        self._new_keys: list[tuple[Any, object]] = []
+        members = [each for cls in self._classes for each in class_attributes(cls).items()]
+        self._properties = {
+            name for name, member in members if isinstance(member, property | cached_property)
+        }
+
+    def begin(self, service: object, path: str) -> None:
+        self.service, self._path, self.refused = service, path, None
+        self._outer, LOCAL.watch = LOCAL.watch, self
+        watches.add(self)
+
+    def end(self) -> None:
+        LOCAL.watch, self._outer, self.service = self._outer, None, None
+        watches.discard(self)
+        while self._new_keys:
+            target, key = self._new_keys.pop()
+            with suppress(KeyError):  # the read has failed
+                del target[key]
+
+    def note_write(self, target: object, site: Site) -> None:
+        if target is self.service or (self._path, site) in self._trusted:
+            return  # the query check takes an assignment to `self` back
+        attribute = attribute_with(self._declaration, self.service, [target])
+        if attribute is not None:
+            self.refused = attribute
+            raise QueryWrites(f"a query must not change a value in self.{attribute}. Change a copy")
+        if not self._is_taken_from_state(site):
+            self._trusted.add((self._path, site))
+
+    def note_new_key(self, target: Any, key: object, site: Site) -> None:
+        if self._is_taken_from_state(site):
+            self._new_keys.append((target, key))
+
+    def _is_taken_from_state(self, site: Site) -> bool:
+        _, _, _, names = site
+        return (
+            bool(names)
+            and names[0] in self._declaration.attributes
+            and self._properties.isdisjoint(names[1:])
+        )
