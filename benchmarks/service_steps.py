@@ -98,7 +98,9 @@ class Shop(ServiceMachine, ShopServicer):
     def Loop(self, request, context):
         return Order(cents=sum(len(each) for each in self.names))
 """
-QUICK, SLOW = 2000, 1
+QUICK, SLOW = 100, 1
+QUICK_ROUNDS = 20
+"""A quick case has this many times the rounds. Some short rounds stay undisturbed even on a busy machine."""
 CASES = {
     "a command that adds 1": ("Add", "1", "2", QUICK),
     "a transfer": ("Transfer", "1", "2", QUICK),
@@ -159,7 +161,7 @@ def compare(checkouts: list[Path], folder: str, records: int, rounds: int) -> No
                 stack.enter_context(subprocess.Popen(words, env=environment, stdin=pipe, stdout=pipe))
             )
         for case in CASES:
-            for _ in range(rounds):
+            for _ in range(rounds * QUICK_ROUNDS if CASES[case][-1] == QUICK else rounds):
                 for index, worker in enumerate(workers):
                     if worker.stdin is None or worker.stdout is None:
                         raise RuntimeError("a worker has no pipes")

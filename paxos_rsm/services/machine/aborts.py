@@ -14,7 +14,7 @@ from paxos_rsm.services.machine.service import UsersService
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.machine.undo_log import UndoLog
 from paxos_rsm.services.messages.calls import SUCCESS_PREFIX, decode_call
-from paxos_rsm.services.messages.schema import UserMethod
+from paxos_rsm.services.messages.schema import UserMethod, schema_of
 from paxos_rsm.services.write_checks import CheckedProgram, CommandWatch
 
 REMEDY = "It has aborted after a possible write ({}). An abort before the first write needs no undo"
@@ -35,25 +35,35 @@ class Aborts:
         self._local = local
         self._program = program
         self._watch = CommandWatch(undo_log.declaration)
+        names = [method.name for method in schema_of(undo_log.declaration.cls).served.values()]
+        self._never_aborting = {name for name in names if not program.may_abort(name)}
 
     def run(
-        self, machine: UsersService, method: UserMethod, slot: int, command: bytes, arguments: tuple[Any, ...]
+        self,
+        machine: UsersService,
+        method: UserMethod,
+        slot: int,
+        command: bytes,
+        arguments: tuple[Any, ...],
+        size_bytes: int,
     ) -> bytes:
         """Like ``Steps.run`` with ``execute_command``."""
         steps, watch, path = self._steps, self._watch, method.path
         has_aborted_before = steps.aborted_in.get(path) == slot
-        watch.begin(machine, keeps_targets=has_aborted_before)
+        is_watched = method.name not in self._never_aborting
+        if is_watched:
+            watch.begin(machine, keeps_targets=has_aborted_before)
         try:
-            result = steps.run(machine, path, slot, execute_command, arguments, 2 * len(command))
+            result = steps.run(machine, path, slot, execute_command, arguments, size_bytes)
         finally:
-            targets = watch.end()
+            targets = watch.end() if is_watched else ()
         if result.startswith(SUCCESS_PREFIX):
             return result
 
         steps.aborted_in[path] = slot
-        place = watch.place_of_write(getattr(machine, method.name))
-        if not place and not self._program.is_complete:
-            place = UNCHECKED
+        place = UNCHECKED
+        if is_watched and self._program.is_complete:
+            place = watch.place_of_write(getattr(machine, method.name))
         if place:
             self._local.rests.note_cause(path, decode_call(command).request)
             self._local.observer.note_undone_abort(place)

@@ -142,12 +142,11 @@ class Dispatcher:
         path = logged_method.path
         context_type = FirstContext if terms.format == FIRST_FORMAT else ServiceContext
         arguments = (logged_method, self._schema.served[path], context_type, command, request, at)
+        size_bytes = len(command) + len(request)
         try:
             if path in terms.undone_aborts and self._aborts is not None:
-                return self._aborts.run(machine, logged_method, at.slot, command, arguments)
-            return self._steps.run(
-                machine, path, at.slot, execute_command, arguments, len(command) + len(request)
-            )
+                return self._aborts.run(machine, logged_method, at.slot, command, arguments, size_bytes)
+            return self._steps.run(machine, path, at.slot, execute_command, arguments, size_bytes)
         except StepFailed as failed:
             self._local.rests.note_cause(path, decode_call(command).request)
             return failed.result

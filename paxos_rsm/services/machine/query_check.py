@@ -56,7 +56,8 @@ class QueryCheck:
         return method.path in rests.by_path and rests.owed_s(method.path, self._local.clock()) > OWED_S_MAX
 
     def before_query(self, machine: UsersService, method: UserMethod) -> AttributeSizes:
-        if self._undoes():
+        terms = self._upgrades.terms
+        if terms is not None and terms.undoes_exceptions:
             self._undo_log.prepare(machine)
         attributes = vars(machine)
         sizes = []

@@ -5,6 +5,7 @@ that has no source, keeps Python's order of sets, and calling it counts as a wri
 """
 
 import ast
+import dis
 import gc
 import logging
 import os
@@ -27,7 +28,7 @@ from paxos_rsm.services.state.declared.built_in import SCALAR_WRITERS
 from paxos_rsm.services.state.declared.marked_methods import MarkedMethod
 from paxos_rsm.services.write_checks import callees, hooks, loose_values, rewriting, sorted_sets
 from paxos_rsm.services.write_checks.origins import is_message_class
-from paxos_rsm.util.plain_code import PLAIN_CODES
+from paxos_rsm.util.plain_code import PLAIN_CODES, plain_code
 
 STALE = (
     "the running code of {} differs from its source, so this member could give other results than its peers. If the "
@@ -94,6 +95,21 @@ class CheckedProgram:
                 self._replace_code(function, codes[name])
             self.is_complete = not any(map(_lacks_checks, methods))
             self._module_sizes = sizes
+
+    def may_abort(self, method: str) -> bool:
+        """False for a method without decorators that never names its context."""
+        function = getattr(self._classes[0], method)
+        while type(function) is FunctionType and str(function.__globals__.get("__name__")).startswith(
+            "paxos_rsm."
+        ):
+            function = vars(function).get("__wrapped__")
+        if type(function) is not FunctionType or id(function.__code__) not in callees.CHECKED_CODES:
+            return True
+        code = plain_code(function)
+        if code.co_argcount != len(("self", "request", "context")) or code.co_cellvars:
+            return True
+        context = code.co_varnames[2]
+        return any(context in str(each.argval) for each in dis.get_instructions(code))
 
     def require_same_results(self) -> None:
         """Raises ConfigError if another member with this program may have compiled more of it."""

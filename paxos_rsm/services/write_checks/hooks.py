@@ -67,9 +67,7 @@ def unwatched() -> Iterator[None]:
 
 def edit(target: Any, site: Site) -> Any:
     watch = LOCAL.watch
-    if watch is None:
-        return target
-    return _Edit((target, site, watch.may_be_state(target)))
+    return target if watch is None else _Edit((target, site, watch.may_be_state(target)))
 
 
 def edit_made(target: Any, site: Site) -> Any:

@@ -8,7 +8,6 @@ from collections.abc import Iterator, MappingView, MutableMapping, MutableSequen
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property
-from inspect import getattr_static
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
@@ -42,6 +41,10 @@ class _Local(threading.local):
 LOCAL = _Local()
 
 
+def _members_of(cls: type, kind: Any) -> set[str]:
+    return {name for name, member in class_attributes(cls).items() if isinstance(member, kind)}
+
+
 class Watch:
     """Knows which objects may belong to the state of one service. It refers to the service only while it is active."""
 
@@ -49,10 +52,14 @@ class Watch:
         self._declaration = declaration
         self._classes = declaration.classes.by_class
         self._has_messages = any(issubclass(each, Message) for each in self._classes)
+        self._caches = {cls: _members_of(cls, cached_property) for cls in self._classes}
+        self._records = {cls for cls in self._classes if not issubclass(cls, Enum | Message)}
         self.service: Any = None
 
     def may_be_state(self, value: object) -> bool:
         cls = type(value)
+        if cls in self._records or value is self.service:
+            return True
         if cls in MUTABLE_CONTAINERS:
             unsaved = self._declaration.unsaved
             return not unsaved or all(vars(self.service).get(name) is not value for name in unsaved)
@@ -60,9 +67,7 @@ class Watch:
             return False
         if isinstance(value, Message) or is_field(value):
             return self._has_messages and value is not RUNNING.request
-        if cls in self._classes:
-            return not isinstance(value, Enum)
-        return value is self.service or isinstance(value, VIEWS)
+        return isinstance(value, VIEWS)
 
     def leads_to_state(self, value: Any) -> bool:
         """Whether unknown code could write to the state through this value."""
@@ -81,7 +86,7 @@ class Watch:
         """Whether an attribute of the service or of a record is state, and not a cache or a property."""
         if target is self.service:
             return name in self._declaration.attributes
-        return not isinstance(getattr_static(type(target), name, None), cached_property)
+        return name not in self._caches.get(type(target), ())
 
     def note_write(self, target: object, site: Site) -> None:
         """Precedes a certain write."""
@@ -96,9 +101,12 @@ class Watch:
 class CommandWatch(Watch):
     """Learns whether a command may have written. It usually stops at the first write."""
 
-    _site: Site | None = None
-    """The first write of the latest command."""
-    _targets: list[object] | None = None
+    def __init__(self, declaration: StateDeclaration) -> None:
+        super().__init__(declaration)
+        self._site: Site | None = None
+        """The first write of the latest command."""
+        self._targets: list[object] | None = None
+        self._checked_methods: set[object] = set()
 
     def begin(self, service: object, *, keeps_targets: bool) -> None:
         """With ``keeps_targets``, it watches the whole command, and :meth:`end` returns what that has written to."""
@@ -111,8 +119,11 @@ class CommandWatch(Watch):
     def end(self) -> Sequence[object]:
         if self.service is not None:
             self._stop()
-        targets, self._targets = self._targets, None
-        return targets or ()
+        targets = self._targets
+        if targets is None:
+            return ()
+        self._targets = None
+        return targets
 
     def _stop(self) -> None:
         self.service = LOCAL.watch = None
@@ -140,7 +151,13 @@ class CommandWatch(Watch):
         if self._site is not None:
             file_name, line, _, _ = self._site
             return f"line {line} of {file_name}" if line else file_name
-        return "" if callees.is_checked(method) else "code without write checks"
+        function = getattr(method, "__func__", None)
+        if function is not None and function in self._checked_methods:
+            return ""
+        if not callees.is_checked(method):
+            return "code without write checks"
+        self._checked_methods.add(function)
+        return ""
 
     def is_any_stored(self, service: object, targets: Sequence[object]) -> bool:
         """Unlike the place of a write, this is the same on every member."""
@@ -168,9 +185,8 @@ class QueryWatch(Watch):
         self._outer: Watch | None = None
         self._trusted: set[tuple[str, Site]] = set()
         self._new_keys: list[tuple[Any, object]] = []
-        members = [each for cls in self._classes for each in class_attributes(cls).items()]
         self._properties = {
-            name for name, member in members if isinstance(member, property | cached_property)
+            name for cls in self._classes for name in _members_of(cls, property | cached_property)
         }
 
     def begin(self, service: object, path: str) -> None:

@@ -36,7 +36,7 @@ def random_body(rnd):
     parts = [rnd.choice(WRAPPINGS).format(each, inner=indent(each, "    ")) for each in idioms]
     parts = [f"with suppress(Exception):\n{indent(each, '    ')}" for each in parts]
     ending = rnd.choice([ABORT, ABORT, "context.set_code(grpc.StatusCode.ABORTED)", "pass"])
-    return "\n".join(["self.memo, self.hits = {}, 0", *parts, ending])
+    return "\n".join([*parts, ending])
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -49,6 +49,7 @@ def test_no_abort_of_random_idioms_changes_a_running_or_a_restarted_member(tmp_p
         if case % 12 == 0:  # before the idioms have emptied the state
             running = IdiomMember(cls)
         restarted = IdiomMember(cls, list(running.machine.snapshot()))
+        running.machine.memo, running.machine.hits = {}, 0  # they may refer to the state
         restarted.slot = running.slot
         before = running.machine.dump()
         (result,) = {running.do(case), restarted.do(case)}

@@ -1,10 +1,12 @@
 """A query cannot assign or resize an attribute of a declared state."""
 
+import errno
+import operator
 from functools import cached_property
 
 import pytest
 
-from paxos_rsm.services.machine import query_check
+from paxos_rsm.services.machine import rests
 from paxos_rsm.services.machine.service_machine import local_state_of
 from paxos_rsm.services.messages.calls import decode_result
 from tests.support.vault import Vault, VaultLog, call_of
@@ -51,8 +53,11 @@ class Writing(Vault):
         context.retry_on_change()
 
     def remove_and_fail_fatally(self, context):
-        self.notes.pop()
-        raise OSError
+        operator.iadd(self.notes, ["y"])
+        raise OSError(errno.EIO, "the disk has failed")
+
+    def add_unseen(self, context):
+        operator.iadd(self.notes, ["y"])
 
     @cached_property
     def total(self):
@@ -97,7 +102,8 @@ def test_a_query_may_fill_caches():
         ("visit_and_remove", "notes"),
         ("remove_and_abort", "notes"),
         ("remove_and_wait", "notes"),
-        ("ruin", "stamps"),
+        ("add_unseen", "notes"),
+        ("ruin", "notes"),
     ],
 )
 def test_any_other_change_fails_the_query_and_is_undone(text, attribute, caplog):
@@ -146,8 +152,8 @@ def test_a_burst_of_writing_queries_blocks_the_member_only_briefly(undo_s):
     log.undo_log.note_repeated = lambda: None  # so each undo repeats that step
     spent_s.clear()
     local_state_of(log.machine).clock = lambda: sum(spent_s)
-    assert {log.ask("remove") for _ in range(200)} == {FAILED}
+    assert {log.ask("add_unseen") for _ in range(200)} == {FAILED}
     assert sum(spent_s) <= 0.06 + undo_s
     assert [log.ask("use_caches"), log.machine.hits, log.do("note")] == [FAILED, 0, "2"]
-    spent_s.append(query_check.REST_UNDOS * sum(spent_s))
+    spent_s.append(rests.REST_UNDOS * sum(spent_s))
     assert log.ask("use_caches") == "2"

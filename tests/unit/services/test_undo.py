@@ -83,13 +83,13 @@ def test_an_exception_changes_nothing_and_the_log_names_the_cost_and_the_remedy(
     raised, undone = caplog.records
     assert raised.exc_info[0] is KeyError
     assert "remain" not in raised.getMessage()
-    for word in ("/vault.Vault/Do", " ms", "context.abort", "undo_exceptions"):
+    for word in ("/vault.Vault/Do", " ms", "context.abort"):
         assert word in undone.getMessage()
 
 
-def test_an_abort_keeps_its_changes_through_a_later_undo():
+def test_an_undone_abort_stays_undone_through_a_later_undo():
     log = VaultLog()
-    assert [log.do("refuse"), log.do("ruin"), log.machine.count] == ["PERMISSION_DENIED", RAISED, 1]
+    assert [log.do("refuse"), log.do("ruin"), log.machine.count] == ["PERMISSION_DENIED", RAISED, 0]
 
 
 def test_a_wrong_response_is_undone_too():
@@ -421,11 +421,22 @@ def test_an_undo_repeats_only_a_few_slow_commands():
             spent_s.append(0.05)
 
     log = VaultLog(Slow())
-    local_state_of(log.machine).clock = lambda: sum(spent_s)
+    local = local_state_of(log.machine)
+    local.clock = local.cpu_clock = lambda: sum(spent_s)
     for _ in range(102):
         log.do("work")
     log.do("ruin")
     assert 0 < sum(spent_s[102:]) < 0.3
+
+
+def test_a_pause_of_the_host_causes_no_dump():
+    log = VaultLog()
+    local_state_of(log.machine).clock = iter(
+        range(1000)
+    ).__next__  # each step takes a second, but no CPU time
+    for _ in range(10):
+        log.do("note")
+    assert len(log.undo_log.steps) == 10
 
 
 def test_a_series_of_undos_soon_repeats_no_steps(children):
