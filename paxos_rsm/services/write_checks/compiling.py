@@ -223,7 +223,7 @@ def _compile(
         rewriting.rewrite_module(tree, os.path.basename(path), module, field_names)
         checked = _with_hook_modules(compile(tree, path, "exec", dont_inherit=True))
     checked_codes = _codes_by_place(checked)
-    pairs = {}
+    pairs: dict[CodeType, CodeType] = {}
     for place, codes in _codes_by_place(plain).items():
         if len(codes) == len(checked_codes[place]):  # lambdas may share a line
             pairs.update(zip(codes, checked_codes[place], strict=True))
@@ -232,7 +232,7 @@ def _compile(
 
 
 def _with_hook_modules(code: CodeType) -> CodeType:
-    constants = []
+    constants: list[object] = []
     for each in code.co_consts:
         if type(each) is CodeType:
             constants.append(_with_hook_modules(each))
@@ -245,7 +245,7 @@ def _with_hook_modules(code: CodeType) -> CodeType:
 
 def _codes_by_place(module: CodeType) -> dict[object, list[CodeType]]:
     codes = [module]
-    by_place = defaultdict(list)
+    by_place: dict[object, list[CodeType]] = defaultdict(list)
     for code in codes:  # this also visits what the loop appends
         codes += [each for each in code.co_consts if type(each) is CodeType]
         by_place[code.co_qualname, code.co_firstlineno, code.co_freevars].append(code)

@@ -345,10 +345,10 @@ def _constant(value: Any, place: ast.AST) -> ast.expr:
     return _at_start_of(place, ast.Constant(value))
 
 
-def _at_start_of(place: Any, node: Any) -> Any:
+def _at_start_of(place: Any, node: N) -> N:
     """With the whole extent of ``place``, a tracer would see its last line too early."""
-    node.lineno = node.end_lineno = place.lineno
-    node.col_offset = node.end_col_offset = place.col_offset
+    line, column = place.lineno, place.col_offset
+    vars(node).update(lineno=line, end_lineno=line, col_offset=column, end_col_offset=column)
     return node
 
 

@@ -214,7 +214,7 @@ def _ordered(function: Callable[..., Any], members: Collection[Any]) -> Any:
 
 def _key(value: Any) -> tuple[Any, ...]:
     """Orders by kind, and then by content. It never uses a class's own ``<``, which may be partial."""
-    cls = type(value)
+    cls: Any = type(value)
     if value is None:
         return (_Kind.NONE,)
     if isinstance(value, str):

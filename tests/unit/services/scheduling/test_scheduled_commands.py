@@ -168,13 +168,13 @@ def test_the_undo_of_a_command_keeps_what_it_has_cancelled_and_repeats_no_call(l
 # ---- exceptions --------------------------------------------------------------------------------------------------
 
 
-def test_the_failures_of_a_batch_share_one_undo_and_one_traceback(log, caplog):
+def test_the_failures_of_a_batch_share_two_undos_and_tracebacks(log, caplog):
     log.do(
         "self.broken.extend('bdf'), [self.note.schedule(each, key=each) for self in [self] for each in 'abcdefg']"
     )
     log.advance(0)
-    assert (log.seen, undos(caplog)) == (list("aceg"), 1)
-    assert sum(bool(each.exc_info) for each in caplog.records) == len(log.machines)
+    assert (log.seen, undos(caplog)) == (list("aceg"), 2)
+    assert sum(bool(each.exc_info) for each in caplog.records) == 2 * len(log.machines)
     assert [each["error"] for each in log.pending("note").values()] == ["KeyError"] * 3
     assert log.queues.failing["note"] == 3
     assert local_state_of(log.machine).exceptions.by_path["/Planner/note"].commands == 3
@@ -203,6 +203,21 @@ def test_a_call_that_passed_only_beside_a_failure_ends_the_batch_at_a_second_und
     log.do(f"[self.run.schedule({raises_if_first!r}) for self in [self] for _ in range(5)]")
     log.advance(0)
     assert (log.seen, undos(caplog), log.queues.failing["run"], len(log.pending("run"))) == ([], 2, 2, 5)
+
+
+def test_a_call_that_raised_only_beside_a_failure_runs_at_once(log):
+    log.do("""self.run.schedule('self.broken.append("a"), 1 / 0'), self.note.schedule('a')""")
+    log.advance(0)
+    assert (log.seen, log.queues.failing.total()) == (["a"], 1)
+
+
+def test_a_batch_with_a_failure_grows_to_a_quarter_of_the_backlog():
+    log = VaultLog(Planner())
+    log.do(
+        f"self.run.schedule('1 / 0'), [self.note.schedule('a') for self in [self] for _ in range({8 * BATCH_CALLS})]"
+    )
+    log.advance(0)
+    assert len(log.machine.seen) == 2 * BATCH_CALLS - 1
 
 
 def test_a_slot_undoes_only_one_batch(caplog):
