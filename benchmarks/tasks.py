@@ -1,17 +1,18 @@
 """Compares the tasks of a service on three members with those of Celery on one Redis. Needs ``redis-server``.
 
-    python -m benchmarks.tasks [--tasks 5000] [--rounds 3] [--pending 100 200000]
+    python -m benchmarks.tasks [--tasks 5000] [--rounds 3] [--pending 100 200000] [--failing 20000]
 
-A task only appends its delay to a file, so the figures show the overhead of each system. Both run up to eight tasks at
-once in threads. Celery also runs with its default pool of one process per core. It acknowledges a task after its run,
-as we do, but its Redis writes nothing to disk.
+A task only appends its delay to a file, so the figures show the overhead of each system. Each runs with its default
+concurrency, and with 32. Celery's default is one process per core, and it also runs with threads. It acknowledges a
+task after its run, as we do, but its Redis writes nothing to disk.
 
 - A *backlog* is scheduled beforehand, and the rate counts from the first task to the last.
 - A task *with a result* schedules a command, or stores a value in Celery's backend.
 - *Sent and run* includes one request for each task, from one Python client. Celery's client waits for each.
 - The *delay* runs from before the request to the start of the task, with one task at a time.
 
-The last table is the rate of commands that each move one pending call, with 64 in flight.
+The next table is the rate of commands that each move one pending call, with 64 in flight. The last one is the memory
+of the members over tasks that leave 100 kB in a reference cycle. Every second one fails in its first attempt.
 """
 
 import argparse
@@ -39,6 +40,7 @@ from paxos_rsm.testing import PortHolder
 from paxos_rsm.testing.local.cluster import LocalCluster
 
 IN_FLIGHT = 64
+MEMORY_SAMPLES = 10
 FILL_CALLS = 5000
 """Calls that one command schedules."""
 DELAYS = 100
@@ -51,6 +53,7 @@ package jobs;
 service Jobs {
   rpc Send(Job) returns (Job);
   rpc Postpone(Job) returns (Job);
+  rpc Download(Job) returns (Job);
 }
 message Job { double sent = 1; int32 first = 2; int32 count = 3; bool has_result = 4; double at = 5; }
 """
@@ -62,7 +65,7 @@ def work(sent):
     os.write(FILE, b"%11.6f\\n" % (time.time() - sent))
 """
 SERVICE = """
-import time
+import os, time
 from jobs_pb2_grpc import JobsServicer
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, scheduled, task
 from work import work
@@ -80,7 +83,20 @@ class Jobs(ServiceMachine, JobsServicer):
             self.record.schedule(number, after=3600, key=number)
         return job
 
-    @task(timeout=60)
+    def Download(self, job, context):
+        for number in range(job.count):
+            self.download.schedule(job.sent, number)
+        return job
+
+    @task(timeout=60, backoff=[0.01])
+    def download(self, call: TaskCall, sent: float, number: int):
+        response = {"body": b"x" * 100_000}
+        response["request"] = response
+        if number % 2 and call.attempt == 1:
+            raise (ConnectionError if number % 4 == 1 else TypeError)("it has failed")
+        work(sent)
+
+    @task(timeout=60, concurrency=int(os.environ["CONCURRENCY"]))
     def run(self, call: TaskCall, sent: float, has_result: bool):
         work(sent)
         if has_result:
@@ -173,9 +189,12 @@ class OurTasks:
 
 
 @contextmanager
-def our_tasks(folder: Path) -> Iterator[OurTasks]:
-    environment = {"PYTHONPATH": os.pathsep.join(map(str, [folder, ROOT]))}
-    with LocalCluster(3, machine="jobs:Jobs", environment=environment) as cluster, asyncio.Runner() as runner:
+def our_tasks(folder: Path, concurrency: int = 8, **options: Any) -> Iterator[OurTasks]:
+    environment = {"PYTHONPATH": os.pathsep.join(map(str, [folder, ROOT])), "CONCURRENCY": str(concurrency)}
+    with (
+        LocalCluster(3, machine="jobs:Jobs", environment=environment, **options) as cluster,
+        asyncio.Runner() as runner,
+    ):
         ours = OurTasks(cluster, runner)
         yield ours
         ours.close()
@@ -254,9 +273,12 @@ LOADS: dict[str, Callable[[TaskSystem, DoneTasks, int], float]] = {
     "median delay, ms": median_delay_ms,
 }
 SYSTEMS: dict[str, Callable[[Path], AbstractContextManager[TaskSystem]]] = {
-    "three members": our_tasks,
-    "Celery, processes": partial(celery_tasks, pool_flags=[]),
-    "Celery, threads": partial(celery_tasks, pool_flags=["--pool", "threads", "--concurrency", "8"]),
+    "three members, default": our_tasks,
+    "three members, 32": partial(our_tasks, concurrency=32),
+    "Celery, default": partial(celery_tasks, pool_flags=[]),
+    "Celery, 32 processes": partial(celery_tasks, pool_flags=["--concurrency", "32"]),
+    "Celery, 8 threads": partial(celery_tasks, pool_flags=["--pool", "threads", "--concurrency", "8"]),
+    "Celery, 32 threads": partial(celery_tasks, pool_flags=["--pool", "threads", "--concurrency", "32"]),
 }
 
 
@@ -289,6 +311,24 @@ def print_command_cost(folder: Path, pending: int, count: int) -> None:
     print(f"| {pending:,} | {significant(median(rates))} | {significant(median(costs_us))} |", flush=True)
 
 
+def print_memory(folder: Path, count: int) -> None:
+    done, step = DoneTasks(folder), count // MEMORY_SAMPLES
+    print("\n| tasks, of which half fail | MB of the leader | MB of a follower |\n|---|---|---|")
+    # A member keeps the log in memory until a snapshot. With the default of 64 MiB, that would look like a leak.
+    with our_tasks(folder, options={"snapshot-log-bytes": 1 << 20}) as ours:
+        leader = ours.cluster[ours.cluster.wait_for_leader()]
+        follower = next(each for each in ours.cluster if each is not leader)
+        for total in range(step, count + 1, step):
+            ours.call_all("Download", [{"count": step}])
+            done.wait_for(total)
+            print(f"| {total:,} | {memory_mb(leader.pid)} | {memory_mb(follower.pid)} |", flush=True)
+
+
+def memory_mb(pid: int | None) -> int:
+    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    return pages * os.sysconf("SC_PAGE_SIZE") // 10**6
+
+
 def generate(folder: Path) -> None:
     for name, text in {
         "jobs.proto": PROTO,
@@ -306,16 +346,21 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=5000, help="tasks or commands in each measurement")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--pending", type=int, nargs="*", default=[100, 200_000])
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
+    parser.add_argument("--failing", type=int, default=20_000, help="tasks for the memory, or 0")
+    parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=list(SYSTEMS))
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         generate(folder)
         sys.path.insert(0, name)
-        compare(folder, options.tasks, options.rounds, options.systems)
-        print("\n| pending calls | commands/s | CPU µs of all members per command |\n|---|---|---|")
+        if options.systems:
+            compare(folder, options.tasks, options.rounds, options.systems)
+        if options.pending:
+            print("\n| pending calls | commands/s | CPU µs of all members per command |\n|---|---|---|")
         for pending in options.pending:
             print_command_cost(folder, pending, options.tasks)
+        if options.failing:
+            print_memory(folder, options.failing)
 
 
 if __name__ == "__main__":

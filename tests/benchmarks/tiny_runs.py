@@ -38,7 +38,7 @@ TINY_RUNS = {
     "state_at_scale": TinyRun("--earlier . --records 100 --rounds 1", r"snapshot \| \d.* \| \d"),
     "state_command": TinyRun("--megabytes 0.05", r"\d+ elections, slowest call \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
-    "tasks": TinyRun("--tasks 10 --rounds 1 --pending 10", r"\| 10 \| \d", "redis"),
+    "tasks": TinyRun("--tasks 10 --rounds 1 --pending 10 --failing 20", r"\| 20 \| \d", "redis"),
     "tools_at_scale": TinyRun("--earlier . --scale 0.001 --rounds 1", r"json`, 20 keys \| \d.* \| \d"),
     "transports": TinyRun("--rounds 1 --seconds 0.1", r"put, 512 in flight \| \d"),
     "undo": TinyRun("--records 10 --seconds 0.3", r"elections \| hand-overs \|\n.*\n\| 10 \| \d"),
