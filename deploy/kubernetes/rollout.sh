@@ -5,7 +5,7 @@
 #   an outdated pod that is    is replaced
 #   down                       at once, because it does not vote
 #   unready                    once no pod is down, because an unready pod may still vote
-#   ready                      once all pods are ready
+#   ready                      once all pods are ready. The first one also if the pause of an earlier run has timed out
 set -eu
 
 set_fields='{.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision}'
@@ -29,7 +29,10 @@ outdated() { echo "$pods" | sed -n "s/ (outdated, $1)//p" | tail -n 1; }
 # all_are STATES
 all_are() { [ "$(echo "$pods" | grep -cE ", ($1)\)")" = "$replicas" ]; }
 
-shown=''
+# pause_has_timed_out POD: the members say so only while all of them are connected.
+pause_has_timed_out() { kubectl exec "$1" -- paxos-rsm status 2>&1 | grep -q 'The pause has timed out'; }
+
+shown='' has_replaced=''
 while sleep 0.5; do
     fields=$(kubectl get statefulset paxos -o jsonpath="$set_fields")
     read -r generation observed replicas revision <<END
@@ -47,5 +50,13 @@ END
         next=${next:-$(outdated ready)}
         [ -n "$next" ] || exit 0
     fi
-    [ -z "$next" ] || kubectl delete pod "$next" --wait=false
+    # After that timeout, the new pods vote but are unready. Only once, or code that never gets ready would reach all pods.
+    if [ -z "$next$has_replaced" ] && all_are 'ready|unready'; then
+        next=$(outdated ready)
+        [ -z "$next" ] || pause_has_timed_out "$next" || next=''
+    fi
+    if [ -n "$next" ]; then
+        kubectl delete pod "$next" --wait=false
+        has_replaced=yes
+    fi
 done
