@@ -144,6 +144,13 @@ class Hosting:
         is_dump = getattr(self.machine.snapshot, "__func__", None) is SimpleMachine.snapshot
         return is_dump or self.interfaces.has_lazy_snapshot
 
+    @property
+    def has_tasks(self) -> bool:
+        return False
+
+    def hold_tasks(self, holds: bool) -> None:
+        """Sets in the state of a new cluster whether it runs no tasks."""
+
     # ---- status and monitoring -----------------------------------------------------------------------------
 
     def add_status(self, status: StatusResponse, state: StateView) -> None:

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from paxos_rsm.cli.dev.journal import JournalEntry
+from paxos_rsm.services.machine.scheduling.queues import INTERRUPTED
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
-from paxos_rsm.services.machine.scheduling.task_commands import COUNTED, INTERRUPTED
+from paxos_rsm.services.machine.scheduling.task_commands import COUNTED
 from paxos_rsm.services.messages.calls import (
     FINISH_TASK,
     START_TASKS,

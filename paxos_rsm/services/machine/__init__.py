@@ -8,6 +8,7 @@
       snapshots       lays out a snapshot, restores it, and hashes it
       hooks           gives the logged time to the user's methods that servers call directly
       class_checks    refuses a class that cannot be replicated
+      lost_awaits     finds for it the coroutines that nothing could await
       direct_calls    refuses calls that would bypass the log
 
     service           what those parts use of the machine

@@ -6,6 +6,7 @@ from inspect import getattr_static, isasyncgenfunction, iscoroutinefunction, isf
 from typing import Any
 
 from paxos_rsm.machines.base import check_on_deadline
+from paxos_rsm.services.machine.lost_awaits import HOOKS, lost_await
 from paxos_rsm.services.machine.terms import terms_of
 from paxos_rsm.services.messages.compatibility import lacking_names
 from paxos_rsm.services.messages.schema import ServiceSchema, UserMethod, schema_of
@@ -35,6 +36,7 @@ def check_class(cls: Any, machine_class: type) -> None:
     _check_method_names(cls, machine_class, methods)
     _check_reserved_names(cls, machine_class)
     _check_not_async(cls, methods)
+    _check_no_lost_await(cls, machine_class, schema)
     check_on_deadline(cls)
     _check_settings(cls)
     _check_kept_aborts(cls, schema)
@@ -107,10 +109,16 @@ def _check_reserved_names(cls: type, machine_class: type) -> None:
 
 def _check_not_async(cls: type, methods: Collection[UserMethod]) -> None:
     functions = [(method.name, method.code_in(cls)) for method in methods]
-    functions += [(name, getattr(cls, name)) for name in ("dump", "load", "next_deadline_ms", "on_deadline")]
+    functions += [(name, getattr(cls, name)) for name in HOOKS]
     for name, code in functions:
         if _is_async(code):
             raise TypeError(f"{name} must not be `async def`, because calls run one at a time. {NOT_ASYNC}")
+
+
+def _check_no_lost_await(cls: type, machine_class: type, schema: ServiceSchema) -> None:
+    if found := lost_await(cls, machine_class, schema):
+        method, coroutine = found
+        raise TypeError(f"{method} uses {coroutine}, which therefore must not be `async def`. {NOT_ASYNC}")
 
 
 def _is_async(code: object) -> bool:

@@ -209,7 +209,7 @@ class Dispatcher:
         is_first_page = not call.seen
         run = StreamRun(call, self._local.stream_limits)
         result = self._answer_query(machine, call, local_method, run)
-        page = run.page(result)
+        page = run.check_cut(partial(self._answer_query, machine, call, local_method)) or run.page(result)
         if not is_first_page:
             TIME_READS.has_read = False  # or watches would keep waking each other with new times
         return page

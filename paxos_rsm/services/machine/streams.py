@@ -14,6 +14,9 @@ is full at a checkpoint   ends there, and the next run continues     fails if it
 exceeds a maximum         drops the responses after that             fails with RESOURCE_EXHAUSTED
 (``*_MAX``)               checkpoint, and the next run continues
 ========================  =========================================  =====================================
+
+A checkpoint before its ``yield`` would lose a response at each cut. So the first cut of a list repeats the stretch
+between two recent checkpoints, and fails the stream if that has fewer responses when a run begins there.
 """
 
 import json
@@ -25,7 +28,7 @@ from google.protobuf.message import Message
 
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.context import ContextMisused, ServiceContext
-from paxos_rsm.services.messages.calls import NO_ANSWER
+from paxos_rsm.services.messages.calls import NO_ANSWER, failure
 from paxos_rsm.services.messages.schema import UserMethod, wrong_message
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.v1.servicer_pb2 import ServiceCall, ServiceResult
@@ -48,12 +51,17 @@ RUN_S_MAX = 1.0
 
 WAS_FULL = b""
 """Ends a query's ``seen`` after a run that was cut short. It equals no hash."""
+IS_CHECKED = b"checked"
+"""In a query's ``seen``: an earlier run of this list has passed :meth:`StreamRun.check_cut`."""
 TUPLE_PREFIX = b"tuple "
 """Precedes the JSON of a cursor that is a tuple. A sort key, for example, could not be compared with a list."""
 
 TOO_LONG = "this stream exceeds 10,000 responses, 4 MiB or 1 s between two calls of context.checkpoint"
 BAD_CURSOR = "a cursor must be JSON, or a tuple of JSON values. Use only string keys, and no inner tuples"
 NO_ADVANCE = "this stream does not advance. Let the method start at context.cursor"
+SKIPS = (
+    "this stream would skip responses when it continues at a cursor. Call context.checkpoint after the yield"
+)
 
 
 @mutable
@@ -90,9 +98,15 @@ class StreamRun(ServiceContext):
         self._full_at = 0.0
         """The time at which this run is full. The first checkpoint sets it."""
         self._was_cut_short = False
+        self._is_checked = IS_CHECKED in call.seen
+        self._stretch: tuple[bytes, bytes, int] | None = None
+        """The cursors of the latest two checkpoints that have responses between them, and the number of those."""
 
     def checkpoint(self, cursor: Any) -> None:
-        self._last_cursor = _encode_cursor(cursor)
+        earlier_cursor, self._last_cursor = self._last_cursor, _encode_cursor(cursor)
+        count = len(self._responses) - self._responses_at_checkpoint
+        if count and self._checkpoints and earlier_cursor != self._last_cursor:
+            self._stretch = earlier_cursor, self._last_cursor, count
         self.cursor = cursor
         if self._checkpoints == 0:
             self._full_at = self._clock() + FULL_S  # a slow start, such as a sort, must not shorten each run
@@ -123,6 +137,18 @@ class StreamRun(ServiceContext):
             if is_too_large or (can_be_late and self._clock() - self._began_at > RUN_S_MAX):
                 self._end_at_last_checkpoint()
 
+    def check_cut(self, run: Callable[["StreamRun"], object]) -> bytes | None:
+        """Returns a failure if the next run would skip responses. ``run`` calls the method with another context."""
+        if not self._was_cut_short or self._is_checked or self._stretch is None:
+            return None
+        self._is_checked = True
+        begin, end, count = self._stretch
+        trial = _TrialRun(ServiceCall(metadata=self._call.metadata, cursor=begin), end)
+        run(trial)
+        if trial.count is not None and trial.count < count:
+            return failure(StatusCode.UNKNOWN, SKIPS)
+        return None
+
     def page(self, result: bytes) -> bytes:
         """Adds the responses to the method's result. Returns NO_ANSWER if the caller has them already."""
         page = ServiceResult(streamed=self._responses)
@@ -138,6 +164,8 @@ class StreamRun(ServiceContext):
         seen = [digest]
         if self._has_advanced():
             seen.append(self._digest(b""))  # after a step forward, most watches have nothing more
+        if self._was_cut_short and self._is_checked:
+            seen.append(IS_CHECKED)
         if self._was_cut_short:
             seen.append(WAS_FULL)
         self._call.cursor = self._last_cursor
@@ -160,6 +188,21 @@ class StreamRun(ServiceContext):
 
     def _digest(self, responses: bytes) -> bytes:
         return blake2b(responses + self._last_cursor, digest_size=16).digest()
+
+
+class _TrialRun(StreamRun):
+    """Ends at its first new checkpoint, and counts the responses if that has the cursor ``end``."""
+
+    def __init__(self, call: ServiceCall, end: bytes) -> None:
+        super().__init__(call, StreamLimits())
+        self._end = end
+        self.count: int | None = None
+
+    def checkpoint(self, cursor: Any) -> None:
+        if _encode_cursor(cursor) == self._end:
+            self.count = len(self._responses)
+        super().checkpoint(cursor)
+        self._end_if_advanced()
 
 
 def _encode_cursor(cursor: Any) -> bytes:

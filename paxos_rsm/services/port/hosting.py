@@ -150,6 +150,14 @@ class ServiceHosting(Hosting):
             log.warning("dump_in_child is not used, because it needs `paxos-rsm server` on Linux")
         return ServicePort(self.machine, queries, client(), tuning, self._collector)
 
+    @property
+    def has_tasks(self) -> bool:
+        schedule = parts_of(self.machine).schedule
+        return schedule is not None and bool(schedule.tasks)
+
+    def hold_tasks(self, holds: bool) -> None:
+        parts_of(self.machine).snapshots.holds_tasks = holds
+
     def add_status(self, status: StatusResponse, state: StateView) -> None:
         super().add_status(status, state)
         status.load_has_lost = local_state_of(self.machine).loss_check.has_warned

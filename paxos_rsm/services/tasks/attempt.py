@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Collection, Hashable, Iterable
-from inspect import getattr_static, isfunction
+from inspect import getattr_static, isasyncgen, iscoroutine, isfunction, isgenerator
 from typing import Any, NoReturn
 from uuid import UUID
 
@@ -35,6 +35,9 @@ DROPPED = (
 RETURNED = (
     "the task {} has returned a {}, which nothing receives. To store a result, pass it to a command with "
     "self.method.schedule(...), and return None"
+)
+NOT_BEGUN = (
+    "it has returned a coroutine or a generator, whose code never runs. Use a plain `def`, or asyncio.run"
 )
 TOO_LATE = (
     "the task {} has already ended, so this call is not scheduled. Wait for your threads before you return"
@@ -95,6 +98,7 @@ class TaskAttempt:
         method = self.task.method
         try:
             result = method.function(_TaskSelf(self), self.call, **self.args)
+            _require_done(result)
         except (Exception, SystemExit) as error:
             if self._calls:
                 self._note_mistake(DROPPED.format(method.name, self._calls[0].method), error)
@@ -156,6 +160,14 @@ class TaskAttempt:
 
     def check_direct_call(self, method: MarkedMethod) -> NoReturn:
         raise ContextMisused(f"in a task, write self.{method.name}.schedule(...)")
+
+
+def _require_done(result: object) -> None:
+    """A decorator can hide an ``async def`` or a ``yield`` from ``@task``."""
+    if iscoroutine(result):
+        result.close()  # or Python would add a warning
+    if iscoroutine(result) or isgenerator(result) or isasyncgen(result):
+        raise TypeError(NOT_BEGUN)
 
 
 class _TaskSelf:

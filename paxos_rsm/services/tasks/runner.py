@@ -11,15 +11,15 @@ import asyncio
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
 from functools import partial
 
 from paxos_rsm.calls.embedded_client import EmbeddedClient
 from paxos_rsm.errors import ClientError, RequestTooLarge
 from paxos_rsm.net.builtin.codes import StatusError
+from paxos_rsm.services.machine.scheduling.queues import INTERRUPTED, QueuedCall
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
-from paxos_rsm.services.machine.scheduling.task_commands import INTERRUPTED
 from paxos_rsm.services.machine.service_machine import ServiceMachine, local_state_of, parts_of
 from paxos_rsm.services.tasks.attempt import TaskAttempt, TaskClass
 from paxos_rsm.services.tasks.workers import TaskWorkers, WorkerThreads
@@ -59,6 +59,9 @@ class TaskRunner:
     - At most ``concurrency`` attempts are running, including those that the Start in flight may grant.
     - The key of an attempt is *busy* while that is running, and until the log has its outcome. No call with a busy
       key begins here, so the successor of a cancelled call waits for it.
+    - All tasks together run at most one *suspect*: a call that was interrupted twice in a row. So a call that crashes
+      its member soon stops interrupting the same neighbours.
+    - While a pause waits for tasks, an attempt begins only if its timeout ends before that of a running one.
     """
 
     def __init__(
@@ -69,7 +72,10 @@ class TaskRunner:
         replica: ReplicaHandle,
         client: EmbeddedClient,
         workers: TaskWorkers,
+        runners: Collection["TaskRunner"],
     ) -> None:
+        """``runners`` are those of all tasks at this member, and must come to include this one."""
+        self._runners = runners
         self._machine = machine
         self._schedule = schedule
         self._task = task
@@ -84,6 +90,8 @@ class TaskRunner:
         """The outcomes that have not been sent."""
         self._gathering: asyncio.Handle | None = None
         self._busy_keys: Counter[Hashable] = Counter()
+        self._suspect: Hashable = None
+        """The key of the suspect that a Start has admitted, until a later Start."""
         self._leads = False
         self._is_starting = False
         self._is_stopping = False
@@ -97,6 +105,13 @@ class TaskRunner:
     def is_busy(self) -> bool:
         """Whether a pause or a stop would now cost the outcome of an attempt."""
         return self._is_starting or bool(self._busy_keys)
+
+    def runs_suspect(self) -> bool:
+        return self._suspect is not None and (self._is_starting or self._suspect in self._busy_keys)
+
+    def last_timeout_at(self) -> float:
+        """Returns the event loop's time by which all running attempts have ended."""
+        return max((timer.when() for timer in self._running.values()), default=-math.inf)
 
     # ---- starting ------------------------------------------------------------------------------------------
 
@@ -116,28 +131,50 @@ class TaskRunner:
         free_places = self._task.method.concurrency - len(self._running)
         if free_places <= 0 or len(self._late) >= LATE_ATTEMPTS_MAX:
             return
-        if not self._replica.may_begin_work:
+        if not self._replica.may_begin_work or self._would_delay_pause():
             self._check_in(RETRY_S)
             return
-        due_ms = self._first_due_ms()
-        if due_ms is None:
+        suspects = self._schedule.queues(self._machine).suspects[self._task.method.name]
+        must_suspects_wait = bool(suspects) and any(each.runs_suspect() for each in self._runners)
+        if must_suspects_wait:
+            self._check_in(CHECK_S_MAX)
+        first = self._first_call(skipped=suspects if must_suspects_wait else ())
+        if first is None:
             return
-        wait_s = (due_ms - self._replica.timers.day_ms()) / 1000
+        wait_s = (first.due_ms - self._replica.timers.day_ms()) / 1000
         if wait_s > 0:
             self._check_in(min(wait_s, CHECK_S_MAX))
-            return
+        else:
+            self._start(free_places, first.key, suspects)
+
+    def _would_delay_pause(self) -> bool:
+        if not self._replica.wants_pause:
+            return False
+        timeout_at = self._loop.time() + self._task.method.timeout_ms / 1000
+        return all(each.last_timeout_at() <= timeout_at for each in self._runners)
+
+    def _start(self, count: int, first_key: Hashable, suspects: set[Hashable]) -> None:
+        """Skips all suspects, unless one is the first due call."""
+        if first_key in suspects:
+            self._suspect = first_key
+        elif not self.runs_suspect():
+            self._suspect = None
+        skipped_keys = list(self._busy_keys)
+        if suspects:  # sorted, so that a simulation repeats
+            calls = self._schedule.queues(self._machine).calls[self._task.method.name]
+            skipped_keys += sorted(suspects - {first_key}, key=lambda key: calls[key]["id"])
         # A running attempt is late by the logged time if the result of its Start was slow, or the clock has jumped.
         late_ids = [attempt.id for attempt in (*self._late, *self._running)]
         with suppress(RequestTooLarge):  # the keys are huge, so it waits until fewer are busy
-            self._send(self._task.start_command(free_places, self._busy_keys, late_ids), self._started)
+            self._send(self._task.start_command(count, skipped_keys, late_ids), self._started)
             self._is_starting = True
 
-    def _first_due_ms(self) -> int | None:
+    def _first_call(self, skipped: Collection[Hashable]) -> QueuedCall | None:
         if parts_of(self._machine).snapshots.holds_tasks:
             return None
         for call in self._schedule.queues(self._machine).in_order(self._task.method.name):
-            if call.key not in self._busy_keys:
-                return call.due_ms
+            if call.key not in self._busy_keys and call.key not in skipped:
+                return call
         return None
 
     def _check_in(self, wait_s: float) -> None:
@@ -296,8 +333,8 @@ def task_runners(machine: ServiceMachine, replica: ReplicaHandle, client: Embedd
     if schedule is None:
         return []
     new_workers = local_state_of(machine).new_workers or WorkerThreads
-    runners = []
+    runners: list[TaskRunner] = []
     for method in schedule.tasks.values():
         task = TaskClass(type(machine), schedule.classes, method)
-        runners.append(TaskRunner(machine, schedule, task, replica, client, new_workers()))
+        runners.append(TaskRunner(machine, schedule, task, replica, client, new_workers(), runners))
     return runners

@@ -7,12 +7,12 @@ from stopping.
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import Context
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol, TypeAlias
 
 from paxos_rsm.services.tasks.attempt import TaskAttempt
+from paxos_rsm.util.contexts import ThreadContexts
 
 Ended: TypeAlias = Callable[[TaskAttempt, bytes], None]
 """Gets an attempt and the command with its outcome."""
@@ -33,6 +33,7 @@ class WorkerThreads:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._jobs: SimpleQueue[tuple[TaskAttempt, Ended] | None] = SimpleQueue()
+        self._contexts = ThreadContexts()
         self._threads = 0
         self._free_threads = 0
 
@@ -60,9 +61,12 @@ class WorkerThreads:
 
     def _run_job(self, attempt: TaskAttempt, ended: Ended) -> None:
         try:
-            command = Context().run(attempt.run)
+            command = self._contexts.new().run(attempt.run)
         except BaseException as error:  # such as asyncio's CancelledError
             command = attempt.failure(error)
+        attempt.error = (
+            None  # only a tester reads it, and its traceback keeps the method's variables in a cycle
+        )
         with suppress(RuntimeError):  # the member has stopped
             self._loop.call_soon_threadsafe(self._job_ended, attempt, ended, command)
 

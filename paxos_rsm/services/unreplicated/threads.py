@@ -23,6 +23,7 @@ from paxos_rsm.services.unreplicated.callbacks import Callback, run_callbacks
 from paxos_rsm.services.unreplicated.garbage import IdleCollector
 from paxos_rsm.services.unreplicated.run import run_unreplicated
 from paxos_rsm.services.unreplicated.thread_link import MemberAccess, ThreadLink
+from paxos_rsm.util.contexts import ThreadContexts
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +53,7 @@ class MethodThreads:
         self.method = method
         self._member = member
         self._collector = collector
+        self._contexts = ThreadContexts()
         self._running: dict[asyncio.Event, ThreadLink] = {}
         """The call of each running thread, by the event that is set when this thread ends."""
         self._returned: deque[tuple[asyncio.Event, ThreadLink, Callable[[], None]]] = deque()
@@ -150,7 +152,8 @@ class MethodThreads:
     def _start_thread(self, link: ThreadLink, work: Callable[..., None], *arguments: Any) -> asyncio.Event:
         """Runs ``work(ended, *arguments)``, which must pass ``ended`` to :meth:`_thread_ended`. Returns that event."""
         ended = asyncio.Event()
-        Thread(target=work, args=[ended, *arguments], name=self.method.path, daemon=True).start()
+        context = self._contexts.new()
+        Thread(target=context.run, args=[work, ended, *arguments], name=self.method.path, daemon=True).start()
         self._running[ended] = link
         self._collector.thread_started()
         return ended

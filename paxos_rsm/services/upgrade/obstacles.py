@@ -26,8 +26,8 @@ SOURCES_DIFFER = Obstacle(
 def running_tasks(names: Iterable[str]) -> Obstacle:
     return Obstacle(
         f"the pause for the new code waits for the tasks that the leader is running: {', '.join(names)}",
-        "Each ends by its timeout, and no other task begins meanwhile. Wait, or restart the leader with the new code, "
-        "which interrupts them after --shutdown-grace-ms",
+        "Each ends by its timeout, and only tasks that end earlier begin meanwhile. Wait, or restart the leader with "
+        "the new code, which interrupts them after --shutdown-grace-ms",
     )
 
 

@@ -130,12 +130,17 @@ class ReplicaHandle:
     @property
     def may_begin_work(self) -> bool:
         """Whether this member can log the outcome of work that it begins now, as far as it knows."""
-        if self.is_blocked or self.waits_for_snapshot or self._replica.policy.wants_pause:
+        if self.is_blocked or self.waits_for_snapshot:
             return False
         return self.executes_commands
 
+    @property
+    def wants_pause(self) -> bool:
+        """Whether this member would pause the service, were it not for work of its own."""
+        return self._replica.policy.wants_pause
+
     def delay_pauses_while(self, task: str, is_busy: Callable[[], bool]) -> None:
-        """Lets the pause of an upgrade wait for the work of a task. :attr:`may_begin_work` is False meanwhile."""
+        """Lets the pause of an upgrade wait for the work of a task. :attr:`wants_pause` is True meanwhile."""
         self._replica.policy.delay_pauses_while(task, is_busy)
 
     @property

@@ -5,13 +5,13 @@ At each time, it runs the scheduled commands, then some attempts of one task, an
 
 from collections import Counter
 from collections.abc import Sequence
-from contextvars import Context
 from typing import Any
 
 from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.services.tasks.attempt import TaskClass
 from paxos_rsm.testing.tester.agenda import commands_text
 from paxos_rsm.testing.tester.instances import ServiceInstances
+from paxos_rsm.util.contexts import ThreadContexts
 
 __tracebackhide__ = True  # pytest: show the line of the test, because the error is in the service
 
@@ -96,7 +96,7 @@ class TimeAdvance:
         with (
             self._instances.unlocked()
         ):  # a fake of the other system may call the service from its own thread
-            outcomes = [Context().run(attempt.run) for attempt in attempts]
+            outcomes = [ThreadContexts().new().run(attempt.run) for attempt in attempts]
         self._log(f"the end of {name}", [], outcomes)
         for attempt in attempts:
             if attempt.mistake is not None:

@@ -9,6 +9,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
+EXIT_S = 5.0
+"""Seconds that the threads and exit handlers of a user's code get after their server has stopped."""
 REPEAT_S = 1.0
 """Seconds within which another SIGTERM is the same request. A launcher forwards the signal that its group got, too."""
 
@@ -143,3 +145,32 @@ def process_name() -> str:
     import socket  # a command that needs no connection starts faster without it
 
     return f"{socket.gethostname()}:{os.getpid()}"
+
+
+class LimitedExit(SystemExit):
+    """Ends a command that has run a user's code in threads. The owner of the process then calls :func:`limit_exit`."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(status)
+        self.status = status
+
+
+def limit_exit(status: int) -> None:
+    """Ends this process after ``EXIT_S``, unless it has ended by then.
+
+    Python would wait for the pools and child processes of abandoned work. Exit handlers still get that time.
+    """
+
+    def end() -> None:
+        try:
+            from multiprocessing import active_children  # most exits do not need it
+
+            for child in active_children():
+                child.kill()
+        finally:
+            os._exit(status)
+
+    timer = threading.Timer(EXIT_S, end)
+    timer.daemon = True
+    with suppress(RuntimeError):  # the server has stopped for a lack of threads
+        timer.start()

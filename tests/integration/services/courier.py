@@ -1,10 +1,13 @@
 """A service whose task runs in the real threads of a member. A request is the name of a file, and what to do."""
 
 import contextvars
+import decimal
+import multiprocessing
 import os
 import signal
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from paxos_rsm.grpcio import ServiceMachine, TaskCall, caller_of, scheduled, task
@@ -29,17 +32,23 @@ class Courier(ServiceMachine, stubs.VaultServicer):
 
     @task(timeout=1, backoff=[0.01], concurrency=1)
     def deliver(self, call: TaskCall, file: str, how: str):
+        if how == "pools":
+            child = multiprocessing.get_context("spawn").Process(target=time.sleep, args=[3600])
+            child.start()
+            ThreadPoolExecutor().submit(threading.Event().wait)
+            Path(file).write_text("begun")
+            child.join()
         with Path(file).open("a") as attempts:
             print(call.id, os.getpid(), file=attempts)
         if how == "crash" and call.attempt == 1:
             os.kill(os.getpid(), signal.SIGKILL)
         if how == "crash":
             how = "again" if call.error else "first"
-        if how == "hang":
-            threading.Event().wait()
         if how == "context":
             how = f"{MARK.get()}-{time.time_ns() != time.time_ns()}"
+            how += f"-{decimal.getcontext().prec}"
             MARK.set("dirty")
+            decimal.getcontext().prec += 1
         self.note.schedule(how)
 
     @scheduled

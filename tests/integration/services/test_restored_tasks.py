@@ -1,5 +1,8 @@
 """A rehearsal runs no task, and says so. A real restore of its backup runs the tasks that have waited."""
 
+import subprocess
+import sys
+
 from tests.integration.command_line import ask, restore
 from tests.support.till import ADD, GET, call_of, outcome
 
@@ -30,3 +33,38 @@ def test_tasks_wait_in_a_rehearsal_and_run_after_a_real_restore(new_cluster, tmp
     real.start()
     real.wait_until(customer.exists, "task")
     assert b"--tasks hold" not in ask(real, "status").stderr
+
+
+def test_a_rescue_demands_the_same_choice_even_of_a_lone_member(new_cluster, tmp_path):
+    def rescue(*flags):
+        words = (
+            sys.executable,
+            "-m",
+            "paxos_rsm",
+            "server",
+            *member.flags,
+            "--force-new-cluster",
+            "--yes",
+            *flags,
+        )
+        return subprocess.run(words, env=member.environment, capture_output=True, text=True)
+
+    customer, cluster = tmp_path / "customer", new_cluster(1, machine=OUTBOX)
+    member = cluster["n1"]
+    cluster.start()
+    member.terminate()
+    refused = rescue()
+    assert refused.returncode
+    assert "--tasks hold" in refused.stderr
+
+    assert rescue("--tasks", "hold").returncode == 0
+    cluster.start()
+    with cluster.client() as client:
+        client.submit(call_of(ADD, note=str(customer)))
+    assert b"--tasks hold" in ask(cluster, "status").stderr
+    member.terminate()
+    assert not customer.exists()
+
+    assert rescue("--tasks", "run").returncode == 0
+    cluster.start()
+    cluster.wait_until(customer.exists, "task")

@@ -1,5 +1,7 @@
 """Tasks in real threads and processes: embedded, with TLS and named callers, and through a crash."""
 
+import asyncio
+import decimal
 import threading
 
 import grpc
@@ -53,13 +55,17 @@ async def test_no_port_serves_the_commands_of_tasks(doors, path):
         assert await doors.call(doors.client, "root", path) == "UNIMPLEMENTED"
 
 
-async def test_an_attempt_has_real_clocks_and_no_context_of_an_earlier_one(doors, file):
+async def test_an_attempt_has_real_clocks_the_decimals_of_commands_and_no_context_of_an_earlier_one(
+    doors, file
+):
     machine = Courier()
-    async with Server(doors.config, machine) as server:
-        for _ in range(2):
-            await server.submit(call_of("Do", f"{file} context"), timeout_s=TIMEOUT_S)
-        await until(lambda: len(machine.seen) == 2)
-        assert machine.seen == ["clean-True"] * 2
+    with decimal.localcontext(prec=7):
+        async with Server(doors.config, machine) as server:
+            await asyncio.gather(
+                *(server.submit(call_of("Do", f"{file} context"), timeout_s=TIMEOUT_S) for _ in range(3))
+            )
+            await until(lambda: len(machine.seen) == 3)
+    assert machine.seen == ["clean-True-7"] * 3
 
 
 def test_a_task_that_crashes_its_member_learns_of_that_in_its_next_attempt(file):
@@ -72,8 +78,9 @@ def test_a_task_that_crashes_its_member_learns_of_that_in_its_next_attempt(file)
         assert len({line.split()[0] for line in file.read_text().splitlines()}) == 1
 
 
-def test_a_hanging_attempt_does_not_keep_its_member_from_stopping(file):
-    with LocalCluster(1, machine=MACHINE, environment={"PYTHONPATH": str(ROOT)}) as cluster:
-        call(cluster["n1"], "Do", f"{file} hang")
+def test_an_attempt_that_waits_for_a_pool_and_a_child_does_not_keep_its_member_from_stopping(file):
+    options, environment = {"shutdown-grace-ms": 100}, {"PYTHONPATH": str(ROOT)}
+    with LocalCluster(1, machine=MACHINE, options=options, environment=environment) as cluster:
+        call(cluster["n1"], "Do", f"{file} pools")
         eventually(file.read_text, "attempt")
-        assert cluster["n1"].terminate() == 0
+        assert cluster["n1"].terminate(TIMEOUT_S) == 0

@@ -93,7 +93,7 @@ async def test_a_client_that_does_not_read_stops_its_runs(read):
         stream = read(stage)
         await anext(stream)
         await asyncio.sleep(3)
-        assert stage.machine.runs == 1
+        assert stage.machine.runs == 2, "the first run, and the check of its cut"
         assert [(await anext(stream)).number for _ in range(40)] == list(range(1, 41))
         await stream.aclose()
 
@@ -101,9 +101,10 @@ async def test_a_client_that_does_not_read_stops_its_runs(read):
 @pytest.mark.slow
 async def test_each_slow_run_has_its_own_slice_and_a_pause_follows_it(read, simulated_loop):
     def slow(feed, context):
-        work_s.append(0.1)
-        simulated_loop.call_soon(order.append, "other work")
-        order.append("run")
+        if context.cursor in (None, 1000, 2000):  # otherwise it is the check of the first cut
+            work_s.append(0.1)
+            simulated_loop.call_soon(order.append, "other work")
+            order.append("run")
         return listing(feed, context)
 
     work_s, order = [], []
@@ -134,11 +135,11 @@ async def test_lists_and_watches_do_not_wait_for_each_others_pauses(read, simula
 
 async def test_pages_at_the_port_are_small_while_slow_readers_fill_the_memory():
     async with staged(Feed(lambda *run: listing(*run, size_bytes=20_000), 100)) as stage:
-        assert (await length(at_port(stage)), stage.machine.runs) == (100, 2)
+        assert (await length(at_port(stage)), stage.machine.runs) == (100, 3)
         pool = stage.server._services.ports.grpc.calls.budget.answers
         Allocation(pool, "slow readers", pytest.fail).count_as_reserved(pool._bytes_max // 4)
-        assert (await length(at_port(stage)), stage.machine.runs) == (100, 2 + 51)
-        assert (await length(through_server(stage)), stage.machine.runs) == (100, 2 + 51 + 2)
+        assert (await length(at_port(stage)), stage.machine.runs) == (100, 3 + 52)
+        assert (await length(through_server(stage)), stage.machine.runs) == (100, 3 + 52 + 3)
 
 
 async def test_an_exception_that_escapes_from_one_run_stops_no_other_stream(simulated_loop):
@@ -162,7 +163,7 @@ async def test_a_list_does_not_rerun_the_watches():
         await asyncio.sleep(7)  # until the leader has padded the log
         stage.machine.read, stage.machine.count, stage.machine.runs = listing, 2500, 0
         assert len([each async for each in at_port(stage)]) == 2500
-        assert stage.machine.runs == 3
+        assert stage.machine.runs == 4, "three runs, and the check of the first cut"
         await watch.aclose()
 
 

@@ -57,6 +57,48 @@ def test_a_full_run_ends_at_a_checkpoint(size_bytes, total, pages):
     assert pages_and_end(feed) == (pages, "OK")
 
 
+def early(feed, context):
+    for number in range(0 if context.cursor is None else context.cursor + 1, 2500):
+        context.checkpoint(number)
+        yield Post(number=number)
+
+
+def early_for_batches(feed, context):
+    for first in range(context.cursor or 0, 2500, 100):
+        context.checkpoint(first + 100)
+        yield from (Post(number=each) for each in range(first, first + 100))
+
+
+def at_next(feed, context):
+    for number in range(context.cursor or 0, 2500):
+        context.checkpoint(number)
+        yield Post(number=number)
+
+
+def after_batches(feed, context):
+    for first in range(context.cursor or 0, 2500, 100):
+        yield from (Post(number=each) for each in range(first, first + 100))
+        context.checkpoint(first + 100)
+
+
+@pytest.mark.parametrize("method", [early, early_for_batches])
+def test_a_checkpoint_before_its_response_fails_the_stream(method):
+    caller = Caller()
+    assert caller.read(Feed(method)) == []
+    assert "checkpoint after the yield" in caller.end
+
+
+@pytest.mark.parametrize("method", [at_next, after_batches])
+def test_a_correct_list_pays_one_more_run_for_that_check(method):
+    def counted(feed, context):
+        cursors.append(context.cursor)
+        return method(feed, context)
+
+    caller, cursors = Caller(), []
+    assert caller.read(Feed(counted)) == list(range(2500))
+    assert (caller.end, len(caller.pages), len(cursors)) == ("OK", 3, 4)
+
+
 def test_a_filter_that_finds_nothing_ends_its_runs_too():
     def filtering(feed, context):
         return (each for each in listing(feed, context) if not each.number)

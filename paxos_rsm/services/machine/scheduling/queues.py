@@ -16,6 +16,8 @@ COMMANDS = ""
 """The name of the queue that all scheduled commands share. Each task has a queue with its own name."""
 FAILING_ATTEMPTS = 5
 """Failed attempts from which monitoring reports a call of a task. A scheduled command is reported at once."""
+INTERRUPTED = "Interrupted"
+"""The error of an attempt whose outcome has never arrived."""
 
 CallEntry: TypeAlias = dict[str, Any]
 """One pending call, with the keys that ``state/declared/marked_methods.py`` lists."""
@@ -44,6 +46,8 @@ class CallQueues:
         """By method, the number of calls that monitoring reports."""
         self.latest_errors: dict[str, str] = {}
         """By method, the error of one of those calls. It may differ between members."""
+        self.suspects: dict[str, set[Hashable]] = {name: set() for name in methods}
+        """By task, the keys of the calls that were interrupted, and whose next attempt has no outcome either."""
         self._methods = methods
         self._durations_ms = SortedList()
         """Those of the timeouts."""
@@ -79,6 +83,7 @@ class CallQueues:
             self._durations_ms.remove(duration_ms)
         if has_begun(entry):
             self._begun_keys.pop((method, entry["id"]), None)
+            self.suspects[method].discard(key)
         if self._is_failing(method, entry):
             self.failing[method] -= 1
         return entry
@@ -88,6 +93,8 @@ class CallQueues:
             self._durations_ms.add(duration_ms)
         if has_begun(entry):
             self._begun_keys[method, entry["id"]] = key
+            if entry.get("running") and entry.get("error") == INTERRUPTED and not entry.get("cancelled"):
+                self.suspects[method].add(key)
         if self._is_failing(method, entry):
             self.failing[method] += 1
             self.latest_errors[method] = entry.get("error", "")

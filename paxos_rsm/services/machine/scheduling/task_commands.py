@@ -17,7 +17,7 @@ from paxos_rsm.machines.base import Position
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.context import uuids_of
 from paxos_rsm.services.machine.scheduling.decorators import CallOrder
-from paxos_rsm.services.machine.scheduling.queues import CallEntry, CallQueues
+from paxos_rsm.services.machine.scheduling.queues import INTERRUPTED, CallEntry, CallQueues
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
 from paxos_rsm.services.machine.sources import StepInputs
 from paxos_rsm.services.messages.calls import failure, success
@@ -27,8 +27,6 @@ from paxos_rsm.util.protobuf import DECODE_ERRORS
 from paxos_rsm.util.running import run_as
 from paxos_rsm.v1.servicer_pb2 import TaskAttempts, TaskOutcome, TaskStart
 
-INTERRUPTED = "Interrupted"
-"""The error of an attempt whose outcome has never arrived."""
 CANCELLED_MAX = 1000
 """Maximum number of cancelled calls that one Start drops. It decides results, so it is permanent."""
 COUNTED = success(b"")

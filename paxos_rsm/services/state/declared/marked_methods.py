@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 from paxos_rsm.services.state.declared.annotations import FieldAnnotation, signature_of
 from paxos_rsm.services.state.declared.calls_type import (
@@ -34,12 +35,16 @@ from paxos_rsm.services.state.declared.classes import ANY, StateClasses, TypeHin
 from paxos_rsm.services.state.declared.document import StateDocument
 from paxos_rsm.services.state.declared.records import class_attributes, may_change
 from paxos_rsm.services.state.declared.shape import SERVICE
+from paxos_rsm.util.wrapped import wraps_coroutine
 
 _TIME_FIELDS: dict[str, type] = {"due_ms": int, "turn": int, "after_ms": int, "restarts": int}
 _COMMON_FIELDS = _TIME_FIELDS | {"attempts": int, "error": str}
 _COMMAND_FIELDS = _COMMON_FIELDS | {"every": str, "since_ms": int}
 _TASK_FIELDS = _COMMON_FIELDS | {"id": UUID, "running": bool, "cancelled": bool}
 """Each kind ignores the other's fields. So a cancelled task must not become a scheduled command, which would run."""
+
+_hidden_marks: "WeakValueDictionary[str, MarkedMethod]" = WeakValueDictionary()
+"""By the full name of its function, each mark that has not become an attribute of a class. A decorator has taken it."""
 
 
 class MarkedMethod:
@@ -59,9 +64,11 @@ class MarkedMethod:
         self.required = frozenset(
             name for name, each in self.parameters.items() if each.default is each.empty
         )
+        _hidden_marks[_full_name(function)] = self
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name
+        _hidden_marks.pop(_full_name(self.function), None)
 
     def __set__(self, service: object, value: object) -> None:
         """Also keeps the pending calls, which ``vars(service)`` has under the same name, from hiding the method."""
@@ -94,6 +101,10 @@ class MarkedMethod:
     def _type(self, hints: dict[str, TypeHint], count: int, every: str) -> str:
         parameters = [(name, hint.text) for name, hint in hints.items()]
         return calls_type(TASK if self.is_task else SCHEDULED, parameters[:count], self.required, every)
+
+
+def _full_name(defined: Any) -> str:
+    return f"{defined.__module__}.{defined.__qualname__}"
 
 
 def _require_plain(function: Callable[..., Any]) -> None:
@@ -129,16 +140,37 @@ def _scheduled_parameters(function: Callable[..., Any], *, is_task: bool) -> dic
 def marked_methods(cls: type) -> dict[str, MarkedMethod]:
     """Returns them by name, sorted. Raises TypeError for one that is hidden, or not known by its own name."""
     attributes = class_attributes(cls)
-    for name, each in attributes.items():
-        if inspect.isfunction(each) and _is_marked(inspect.unwrap(each, stop=_is_marked)):
-            raise TypeError(f"@scheduled or @task must be above the other decorators of {name}")
+    for base in cls.__mro__:
+        for name, each in vars(base).items():
+            if each is attributes[name]:
+                _check_not_hidden(base, name, each)
+            elif _is_marked(each) and each.every:
+                _check_override_of_job(name, attributes[name])
     methods = {name: each for name, each in attributes.items() if _is_marked(each)}
     for name, each in methods.items():
         if each.name != name:
             raise TypeError(
                 f"{name} must be defined once, in the body of its class, with @scheduled or @task"
             )
+        if not each.is_task and wraps_coroutine(each.function):
+            raise TypeError(
+                f"{name} has @scheduled, so it needs a plain `def` without `async` below its decorators"
+            )
     return dict(sorted(methods.items()))
+
+
+def _check_not_hidden(owner: type, name: str, attribute: object) -> None:
+    if _is_marked(attribute):
+        return
+    wraps_mark = inspect.isfunction(attribute) and _is_marked(inspect.unwrap(attribute, stop=_is_marked))
+    if wraps_mark or f"{_full_name(owner)}.{name}" in _hidden_marks:
+        raise TypeError(f"@scheduled or @task must be above the other decorators of {name}")
+
+
+def _check_override_of_job(name: str, override: object) -> None:
+    """Nothing calls a repeating method, so its job would end without a word."""
+    if override is not None and not _is_marked(override):
+        raise TypeError(f"the override of {name} needs @scheduled too. To end that job, write {name} = None")
 
 
 def _is_marked(attribute: object) -> bool:

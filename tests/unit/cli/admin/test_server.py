@@ -69,6 +69,7 @@ def test_invalid_usage(served):
             "server --listen-client-urls 127.0.0.1:2379": "--listen-client-urls: ",
             "server --initial-cluster n2=http://127.0.0.1:2380": "not this member, --name default",
             "server --yes": "--yes needs --force-new-cluster",
+            "server --tasks run": "--tasks needs --force-new-cluster",
             "server --config-file no/such.toml": "cannot read the configuration file no/such.toml",
         }
     )

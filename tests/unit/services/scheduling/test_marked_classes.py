@@ -2,7 +2,7 @@
 
 import json
 from datetime import timedelta  # noqa: F401 (the classes below name it)
-from functools import wraps
+from functools import partial, update_wrapper, wraps
 
 import pytest
 
@@ -30,6 +30,21 @@ def traced(function):
     return wrapper
 
 
+def bare(function):
+    def wrapper(self):
+        return function(self)
+
+    return wrapper
+
+
+class Timed:
+    def __init__(self, function):
+        update_wrapper(self, function)
+
+    def __get__(self, instance, owner=None):
+        return partial(self.__wrapped__, instance)
+
+
 @pytest.mark.parametrize(
     ("body", "word"),
     [
@@ -39,6 +54,23 @@ def traced(function):
         ("@scheduled; def work(self, *texts: str): ...", "ordinary"),
         ("@scheduled; def work(self, tags: list[str] = []): ...", "immutable"),
         ("@traced; @traced; @scheduled(every=5); def work(self): ...", "above"),
+        ("@bare; @scheduled(every=5); def work(self): ...", "above"),
+        ("@Timed; @scheduled(every=5); def work(self): ...", "above"),
+        ("@scheduled; @traced; async def work(self): ...", "async"),
+        ("@scheduled; @bare; async def work(self): ...", "async"),
+        ("async def book(self): ...; def DoOther(self, *_): self.book()", "DoOther uses book"),
+        ("@traced; async def book(self): ...; def each(self): [self.book() for _ in 'a']", "each uses book"),
+        ("async def book(self): ...; @classmethod; def each(cls): cls.book(1)", "each uses book"),
+        (
+            "async def book(self): ...; @scheduled; def work(self): self.book();"
+            "@task(timeout=1); def pay(self, call): self.work.schedule()",
+            "work uses book",
+        ),
+        (
+            "async def book(self): ...; def shared(self): self.book(); def DoOther(self, *_): self.shared();"
+            "@task(timeout=1); def pay(self, call): self.shared()",
+            "shared uses book",
+        ),
         ("@scheduled; def work(self) -> int: ...", "result"),
         ("@scheduled; def work(self, lock: type(__import__('threading').Lock())): ...", "saved"),
         ("@scheduled(every=5); def work(self, text: str): ...", "default"),
@@ -70,6 +102,41 @@ def test_a_decorator_below_the_mark_works():
     log.do("self.work.schedule('a')")
     log.advance(0)
     assert log.seen == ["a"]
+
+
+def test_tasks_and_their_helpers_may_run_a_coroutine():
+    cls = service(
+        "async def load_page(self): ...; def fetch(self): __import__('asyncio').run(self.load_page());"
+        "@task(timeout=1); def pay(self, call): self.fetch(), self.load_page;"
+        "def DoOther(self, *_): self.pay.schedule(); async def take(self): ..."
+    )
+    assert cls().seen == []
+
+
+def test_an_override_keeps_a_repeating_job_or_ends_it_explicitly():
+    base = service("@scheduled(every=5); def prune(self): self.seen.append('base')")
+    with pytest.raises(TypeError, match="override of prune"):
+        service("def prune(self): ...", base)()
+    for body, seen in [
+        ("@scheduled(every=5); def prune(self): self.seen.append('own')", ["own"]),
+        ("prune = None", []),
+    ]:
+        log = PlannerLog(service(body, base))
+        log.advance(5000)
+        assert log.seen == seen
+
+
+@pytest.mark.parametrize(
+    "code",
+    ["async def send(self, call): ...", "def send(self, call): yield", "async def send(self, call): yield"],
+)
+def test_a_task_whose_code_never_begins_stays_pending(code):
+    log = PlannerLog(service(f"@task(timeout=1); @traced; {code}"))
+    log.do("self.send.schedule(key=1)")
+    (attempt,) = log.start()
+    log.finish(attempt.run())
+    assert "never runs" in attempt.mistake
+    assert log.pending("send")[1]["error"] == "TypeError"
 
 
 def test_pending_calls_alone_are_a_state():

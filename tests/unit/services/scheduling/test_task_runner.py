@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
+from paxos_rsm.grpcio import task
 from paxos_rsm.machines.upgrade import ServicePhase
 from paxos_rsm.services.machine.service_machine import local_state_of, parts_of
 from tests.stage import simulated, staged_cluster, until
@@ -15,6 +16,11 @@ from tests.support.vault import call_of, text_of
 pytestmark = [simulated, pytest.mark.slow]
 
 TIMEOUT_S = TIMEOUT_MS / 1000
+
+
+class Sender(Planner):
+    @task(timeout=1, backoff=[1])
+    def ping(self, call): ...
 
 
 class HeldWorkers:
@@ -44,7 +50,7 @@ class HeldWorkers:
             local_state_of(machine).new_workers = lambda: self
 
         return type(
-            "Released", (Planner,), {"__module__": __name__, "code_version": version, "__init__": init}
+            "Released", (Sender,), {"__module__": __name__, "code_version": version, "__init__": init}
         )
 
 
@@ -161,6 +167,57 @@ async def test_the_next_leader_repeats_a_lost_attempt():
         assert (second.id, second.call.error) == (first.id, "Interrupted")
         workers.end(1)
         await see(members[1:], "a")
+
+
+async def test_calls_that_were_interrupted_twice_run_one_at_a_time_beside_the_others():
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a'), self.send.schedule('b')")
+        for begun in (2, 4):
+            await asyncio.sleep(TIMEOUT_S / 2)
+            await workers.reach(begun)
+            await members.kill(0)
+            await asyncio.sleep(2 * TIMEOUT_S)
+            await members.start(0, workers.release())
+        await asyncio.sleep(TIMEOUT_S / 4)
+        await workers.reach(5)
+        await do(members[0], "self.send.schedule('c')")
+        await workers.reach(6)
+        workers.end(5)
+        await asyncio.sleep(TIMEOUT_S / 4)
+        await workers.reach(6)
+        workers.end(4)
+        await workers.reach(7)
+        assert [each.args["text"] for each in workers.begun] == list("ababacb")
+
+
+async def test_the_suspects_of_different_tasks_take_turns_too():
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a'), self.ping.schedule()")
+        for begun in (2, 4):
+            await workers.reach(begun)
+            await members.kill(0)
+            await asyncio.sleep(2 * TIMEOUT_S)
+            await members.start(0, workers.release())
+        await until(lambda: len(workers.begun) > 4)
+        await asyncio.sleep(0.5)
+        await workers.reach(5)
+        workers.end(4)
+        await workers.reach(6)
+        assert {each.task.method.name for each in workers.begun[4:]} == {"send", "ping"}
+
+
+async def test_a_pause_that_waits_admits_the_attempts_that_end_earlier():
+    async with cluster() as (members, workers):
+        pings = f"self.ping.schedule(after=5), self.ping.schedule(after={TIMEOUT_S - 0.5})"
+        await do(members[0], f"self.send.schedule('a'), {pings}")
+        await workers.reach(1)
+        await members.deploy(2, workers.release(2))
+        await until(lambda: members[0].replica.wants_pause)
+        await workers.reach(2)
+        workers.end(1)
+        assert phase(members[0]) is ServicePhase.SERVING
+        await members.reach(ServicePhase.PAUSED, ServicePhase.PAUSED, ServicePhase.PREPARED)
+        assert [each.task.method.name for each in workers.begun] == ["send", "ping"]
 
 
 @pytest.mark.parametrize("size", [1, 3])

@@ -1,0 +1,56 @@
+"""Refuses a class whose replicated code names one of its coroutines. Nothing could await it, so it would never run.
+
+Tasks and methods with ``@not_replicated`` may use ``asyncio.run``, and so may the helpers that only they use.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from types import CodeType
+
+from paxos_rsm.services.messages.schema import ServiceSchema
+from paxos_rsm.services.state.declared.marked_methods import marked_methods
+from paxos_rsm.services.state.declared.records import class_attributes
+from paxos_rsm.util.plain_code import plain_code
+from paxos_rsm.util.wrapped import functions_in, wraps_coroutine
+
+HOOKS = ("dump", "load", "next_deadline_ms", "on_deadline")
+
+
+def lost_await(cls: type, machine_class: type, schema: ServiceSchema) -> tuple[str, str] | None:
+    """Returns the names of such a method and of its coroutine. ``machine_class`` is ServiceMachine."""
+    ours = class_attributes(machine_class)
+    attributes = {name: each for name, each in class_attributes(cls).items() if each is not ours.get(name)}
+    marked = marked_methods(cls)
+    in_threads = {name for name, each in marked.items() if each.is_task}
+    in_threads |= {each.name for each in schema.unreplicated.values()}
+    coroutines = {name for name, each in attributes.items() if wraps_coroutine(each)} - in_threads
+    if not coroutines:
+        return None
+
+    uses = {name: _names_in(each) for name, each in attributes.items() if name not in coroutines}
+    entries = {*HOOKS, *marked, *(each.name for each in schema.served.values())} - in_threads
+    of_threads = _reached(uses, in_threads, avoided=entries)
+    for name in sorted(_reached(uses, uses.keys() - of_threads, avoided=in_threads)):
+        if used := uses[name] & coroutines:
+            return name, min(used)
+    return None
+
+
+def _reached(uses: Mapping[str, set[str]], first: Iterable[str], avoided: Collection[str]) -> set[str]:
+    reached, waiting = set(), list(first)
+    while waiting:
+        name = waiting.pop()
+        if name in uses and name not in reached and name not in avoided:
+            reached.add(name)
+            waiting += uses[name]
+    return reached
+
+
+def _names_in(attribute: object) -> set[str]:
+    """Includes the functions below its decorators."""
+    return set().union(*(_names_in_code(plain_code(each)) for each in functions_in(attribute)))
+
+
+def _names_in_code(code: CodeType) -> set[str]:
+    """Includes its lambdas, comprehensions and inner functions."""
+    inner = [_names_in_code(each) for each in code.co_consts if isinstance(each, CodeType)]
+    return set(code.co_names).union(*inner)
