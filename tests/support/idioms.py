@@ -92,6 +92,15 @@ class Cart:
 def grow(items, item="new"):
     items.append(item)
 
+def touch(value):
+    # Passes a write check without a change.
+    operator.iadd(value, [])
+
+def rules(names):
+    return [partial(lambda name: name.strip(), each) for each in names]
+
+RULES = rules(["a"])
+
 def fail():
     raise LookupError
 
@@ -180,6 +189,9 @@ first, second = self.numbers, []; first.append(9)
 [self.numbers][0].append(9)
 box = {"k": self.numbers}; box["k"] += [9]
 box = [self.numbers]; box[0].clear()
+fresh = []; self.anything = fresh; fresh.append(9)
+random.Random(1).choice([self.numbers]).append(9)
+super(Cart, self.cart()).__setattr__("cents", 0)
 add = self.numbers.append; add(9)
 grow(self.numbers, 9)
 (lambda: self.numbers.append(9))()
@@ -274,6 +286,11 @@ with suppress(LookupError): self.cart().cents -= fail()
 self.groups["a"], self.votes["none"], self.notes["a"].marks["m"]
 errors = []; errors.append("wrong"); errors += ["too"]
 draft = replace(self.cart()); draft.cents -= 5
+errors = []; grow(errors)
+by_name = {}; by_name.setdefault("a", []).append(1); by_name["b"] = [1]; by_name["b"].clear()
+cart = self.cart(); cart = replace(cart); cart.euros = 1
+self.names.intersection("ab").pop(); json.loads("{}")["a"] = 1
+self.memo = {}
 part = self.numbers[:]; part.sort(); heapq.heappop(part)
 Cart(5, ["x"]), Seat(1, "a"), Color(1)
 note = Note(); note.tags.extend(self.names); note.parts.add().text = "z"; note.marks["k"] += 1

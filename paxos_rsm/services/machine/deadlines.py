@@ -10,7 +10,7 @@ from paxos_rsm.services.machine.step_failure import StepFailed
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.machine.terms import Terms
 from paxos_rsm.services.write_checks import hide_checks
-from paxos_rsm.util.running import run_as
+from paxos_rsm.util.running import run_as, run_under
 
 REST_MS = 10_000
 """Milliseconds after an undone ``on_deadline`` in which it does not run. It decides results, so it is permanent."""
@@ -26,7 +26,7 @@ class ServiceDeadlines:
 
     def run_if_due(self, machine: Any, terms: Terms | None, at: Position, earlier_frames: int) -> None:
         """Call this after each logged time. Without an undo, any exception of ``on_deadline`` stops the member."""
-        deadline_ms = run_as((machine, None), machine.next_deadline_ms)
+        deadline_ms = run_under(self._steps.format, run_as, (machine, None), machine.next_deadline_ms)
         if deadline_ms is None or machine.time_ms < max(deadline_ms, self.retry_ms):
             return
         name = f"/{type(machine).__name__}/on_deadline"

@@ -90,7 +90,9 @@ class Dispatcher:
         self._deadlines = deadlines
         self._schedule = schedule
         self._due_commands = None if schedule is None else DueCommands(schedule, steps, local)
-        self._query_check = None if steps.undo_log is None else QueryCheck(steps.undo_log, upgrades, local)
+        self._query_check = (
+            None if steps.undo_log is None else QueryCheck(steps.undo_log, upgrades, local, program)
+        )
         self._aborts = None if steps.undo_log is None else Aborts(steps, steps.undo_log, local, program)
 
     # ---- commands and deadlines ----------------------------------------------------------------------------
@@ -162,7 +164,7 @@ class Dispatcher:
         if seed is not None and terms is not None and terms.format >= THIRD_FORMAT:
             self._sources.seed = seed
         if terms is not None and earlier_terms is not None and terms.format != earlier_terms.format:
-            self._steps.begin_new_format()
+            self._steps.begin_new_format(machine)
         earlier_frames = self._local.deadline_frames.count(at)
         earlier_ms = machine.time_ms
         SimpleVersionedMachine.time_out(machine, timeouts, at)

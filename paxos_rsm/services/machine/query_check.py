@@ -26,7 +26,7 @@ from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages.calls import failure
 from paxos_rsm.services.messages.schema import UserMethod
 from paxos_rsm.services.state.declared.built_in import MUTABLE_CONTAINERS
-from paxos_rsm.services.write_checks import QueryWatch
+from paxos_rsm.services.write_checks import CheckedProgram, QueryWatch
 
 log = logging.getLogger(__name__)
 
@@ -43,11 +43,13 @@ AttributeSizes: TypeAlias = list[tuple[str, Any, int]]
 class QueryCheck:
     """Surrounds the queries of one machine. Everything here is local to the member."""
 
-    def __init__(self, undo_log: UndoLog, upgrades: Upgrades, local: LocalState) -> None:
+    def __init__(
+        self, undo_log: UndoLog, upgrades: Upgrades, local: LocalState, program: CheckedProgram
+    ) -> None:
         self._undo_log = undo_log
         self._upgrades = upgrades
         self._local = local
-        self._watch = QueryWatch(undo_log.declaration)
+        self._watch = QueryWatch(undo_log.declaration, has_defaultdict=program.has_defaultdict)
         self._began_at = 0.0
 
     def is_resting(self, method: UserMethod) -> bool:

@@ -33,7 +33,7 @@ from paxos_rsm.services.state.codec import DeclaredCodec, HandWrittenCodec, Stat
 from paxos_rsm.services.state.declared.declaration import declaration_of
 from paxos_rsm.services.write_checks import CheckedProgram, checked_program
 from paxos_rsm.util.protobuf import sort_maps_in_any
-from paxos_rsm.util.running import run_as
+from paxos_rsm.util.running import run_as, run_under
 from paxos_rsm.util.structs import record
 from paxos_rsm.util.time_reads import TIME_READS
 
@@ -291,7 +291,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     def take_timers(self) -> Sequence[OneShot]:
         if self.__parts.upgrades.are_too_old or self.__parts.upgrades.is_paused:
             return ()
-        return (*run_as((self, None), super().take_timers), *self.__parts.dispatcher.timers_of_calls(self))
+        deadlines = run_under(self.__parts.steps.format, run_as, (self, None), super().take_timers)
+        return (*deadlines, *self.__parts.dispatcher.timers_of_calls(self))
 
     # ---- snapshots -----------------------------------------------------------------------------------------
 

@@ -31,7 +31,7 @@ from paxos_rsm.services.machine.undo import undo
 from paxos_rsm.services.machine.undo_log import UndoLog
 from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages.calls import failure
-from paxos_rsm.services.write_checks import LOOSE, stored_loose_value
+from paxos_rsm.services.write_checks import LOOSE, passes_through_cache, stored_loose_value
 from paxos_rsm.util.muted_logs import muted_logs
 from paxos_rsm.util.running import RUNNING
 
@@ -174,7 +174,9 @@ class Steps:
         local.running_step = place
         try:
             on_new_stack(step)
-        except RecursionError:
+        except RecursionError as overflow:
+            if passes_through_cache(error) or passes_through_cache(overflow):
+                return
             local.running_step = None
             # How far the step has got depends on the stack, so its changes must not stay.
             if undo(machine, undo_log, local, OVERFLOW, REMEDY):
@@ -225,10 +227,16 @@ class Steps:
         self.undo_log.prepare(machine)
         return self.undo_log
 
-    def begin_new_format(self) -> None:
-        """Keeps an undo from depending on steps that may not repeat exactly, such as those that saw unsorted sets."""
-        if self.undo_log is not None and self.undo_log.steps:
+    def begin_new_format(self, machine: Any) -> None:
+        """Forgets what has come about under the earlier rules, and may have another order of sets on each member."""
+        if self.undo_log is None:
+            return
+        dump = self.undo_log.try_dump(machine)
+        if dump is None:
             self.undo_log.begin_with(None)
+            return
+        machine.load(dump)  # drops each cached property
+        self.undo_log.begin_with(dump)
 
     def begin_after_load(self, dump: bytes | None) -> None:
         """Call this when a snapshot has replaced the state. ``dump`` is None if it had to be converted."""

@@ -33,7 +33,7 @@ class PortCommand(RestingCall):
     def __init__(self, port: PortResources, call: ServerCall, command: bytes, *, has_key: bool) -> None:
         self._port = port
         self._call = call
-        self.path, self.connection = call.path, call.connection
+        self.path, self.connection = call.path, id(call.connection)
         self._command = command
         self._has_key = has_key
         port.free_command_bytes -= len(command)

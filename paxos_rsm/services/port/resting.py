@@ -7,7 +7,7 @@
    first, and one that has caused an undo goes last.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from math import inf
 
 from paxos_rsm.calls.sessions.own_sessions import Waiter
@@ -25,7 +25,7 @@ class RestingCall:
     """What a rest needs to know of a command that has come through the port."""
 
     path: str
-    connection: object
+    connection: Hashable
     waits_since: float | None = None
     request_hash: int | None = None
 
@@ -35,7 +35,7 @@ class RestingMethods:
         self._machine = machine
         self._local = parts_of(machine).local
         self._rests = self._local.rests
-        self._blamed: dict[str, set[object]] = {}
+        self._blamed: dict[str, set[Hashable]] = {}
         """By path, the connections that have caused an undo since no method last owed a rest."""
 
     def note_result(self, call: RestingCall, command: bytes, result: bytes) -> None:

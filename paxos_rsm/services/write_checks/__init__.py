@@ -25,7 +25,7 @@ The rest of the package uses only the names below.
 """
 
 from paxos_rsm.services.write_checks.compiling import CheckedProgram, checked_program
-from paxos_rsm.services.write_checks.hooks import hide_checks, note_write
+from paxos_rsm.services.write_checks.hooks import hide_checks, note_write, passes_through_cache
 from paxos_rsm.services.write_checks.loose_values import LOOSE, stored_loose_value
 from paxos_rsm.services.write_checks.watches import CommandWatch, QueryWatch
 
@@ -37,5 +37,6 @@ __all__ = [
     "checked_program",
     "hide_checks",
     "note_write",
+    "passes_through_cache",
     "stored_loose_value",
 ]

@@ -64,6 +64,7 @@ class CheckedProgram:
             for name, (module, source) in sources_of(cls).sources.items()
             if not name.endswith(("_pb2", "_pb2_grpc"))
         }
+        self.has_defaultdict = any(b"defaultdict" in source for _, source in self._sources.values())
         self._module_sizes: dict[str, int] = {}
         self._problem = ""
         self.is_complete = False
@@ -248,5 +249,7 @@ def _codes_by_place(module: CodeType) -> dict[object, list[CodeType]]:
     by_place: dict[object, list[CodeType]] = defaultdict(list)
     for code in codes:  # this also visits what the loop appends
         codes += [each for each in code.co_consts if type(each) is CodeType]
-        by_place[code.co_qualname, code.co_firstlineno, code.co_freevars].append(code)
+        others = by_place[code.co_qualname, code.co_firstlineno, code.co_freevars]
+        if code not in others:  # both forms of a statement may have it
+            others.append(code)
     return by_place

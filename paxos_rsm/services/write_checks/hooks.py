@@ -3,6 +3,7 @@
 A stand-in for an object or a callee checks at the moment of the operation, when all its operands are known.
 """
 
+import traceback
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -17,9 +18,9 @@ from paxos_rsm.services.write_checks import callees
 from paxos_rsm.services.write_checks.callees import CHECKED_CODES
 from paxos_rsm.services.write_checks.search import is_field
 from paxos_rsm.services.write_checks.sorted_sets import OrderedMethod
-from paxos_rsm.services.write_checks.watches import LOCAL, Site, Watch, commands, watches
+from paxos_rsm.services.write_checks.watches import LOCAL, Site, Watch, commands, readers, watches
 
-__all__ = ["commands", "watches"]  # the user's code reads them here
+__all__ = ["commands", "readers", "watches"]  # the user's code reads them here
 __tracebackhide__ = True  # pytest: show only the user's lines
 
 ArgumentKeys: TypeAlias = tuple[int | str, ...]
@@ -34,6 +35,12 @@ def note_write(what: str) -> None:
     watch = LOCAL.watch
     if watch is not None:
         watch.note_write(watch.service, (what, 0, 0, ()))
+
+
+def passes_through_cache(error: BaseException) -> bool:
+    """Whether a cached function is in the traceback. How deep that recurses depends on what a member has cached."""
+    codes = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return any(id(code) in CHECKED_CODES and unwatched.__name__ in code.co_names for code in codes)
 
 
 def hide_checks(error: BaseException) -> None:
@@ -63,6 +70,13 @@ def unwatched() -> Iterator[None]:
 
 
 # ---- assignments, deletions and reads ------------------------------------------------------------------------
+
+
+def made(value: Any) -> Any:
+    watch = LOCAL.watch
+    if watch is not None:
+        watch.note_made(value)
+    return value
 
 
 def edit(target: Any, site: Site) -> Any:

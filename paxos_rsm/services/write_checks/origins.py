@@ -7,6 +7,7 @@ import ast
 import builtins
 import copy
 import dataclasses
+import json
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from enum import Enum, auto
@@ -15,20 +16,25 @@ from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
-from paxos_rsm.services.state.declared.built_in import MUTABLE_CONTAINERS
+from paxos_rsm.services.state.declared.built_in import (
+    IMMUTABLE_CONTAINERS,
+    MUTABLE_CONTAINERS,
+    SCALAR_WRITERS,
+)
 
 FunctionNode: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 INITIALIZERS = frozenset({"__init__", "__post_init__", "model_post_init"})
 
-_MAKERS = (sorted, copy.copy, copy.deepcopy, dataclasses.replace)
-_MAKING_METHODS = frozenset({"copy", "model_copy", "split"})
+_MAKERS = (sorted, copy.copy, copy.deepcopy, dataclasses.replace, dataclasses.asdict, json.loads)
+_MAKING_METHODS = frozenset({"copy", "model_copy", "split", "union", "intersection", "difference"})
 _TAKING_METHODS = frozenset({"get", "values", "items", "add"})
 """Methods that return a part of their object. A repeated field's ``add`` returns the new message."""
 _DISPLAYS = (
     *(ast.Constant, ast.JoinedStr, ast.BinOp, ast.UnaryOp, ast.Compare),
     *(ast.List, ast.Tuple, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp),
 )
+_IMMUTABLE_CLASSES = frozenset(map(id, (*SCALAR_WRITERS, *IMMUTABLE_CONTAINERS, range, enumerate, zip)))
 _NEW_OBJECT = ast.Constant(None)
 _ANY_INDEX = ast.Constant(0)
 
@@ -45,7 +51,7 @@ Origin: TypeAlias = Made | tuple[str, ...] | None
 
 
 class Origins:
-    """The names of one function. A name has an origin only if all its values have the same one."""
+    """The names of one function. A name counts as made only if all its values do."""
 
     def __init__(self, function: FunctionNode, module: Mapping[str, Any], outer: "Origins | None") -> None:
         self._module = module
@@ -68,9 +74,18 @@ class Origins:
             case ast.Call(callee, arguments):
                 return self._of_result(callee, len(arguments))
             case ast.IfExp(_, first, second):
-                origin = self.of(first)
-                return origin if origin == self.of(second) else None
+                return _common({self.of(first), self.of(second)})
+            case ast.BoolOp(values=values):
+                return _common(set(map(self.of, values)))
         return Made.OBJECT if isinstance(node, _DISPLAYS) else None
+
+    def is_new(self, node: ast.expr) -> bool:
+        """Whether this expression itself makes an object, and does not only name one."""
+        if isinstance(node, ast.Subscript):
+            return isinstance(node.slice, ast.Slice)
+        if isinstance(node, ast.Call) and id(self.resolve(node.func)) in _IMMUTABLE_CLASSES:
+            return False
+        return isinstance(self.of(node), Made)
 
     def resolve(self, node: ast.expr) -> object:
         """Returns the present value of a global or built-in name, with or without dots. Otherwise None."""
@@ -99,7 +114,7 @@ class Origins:
         if name not in self._known:
             self._known[name] = None  # for a value that depends on the name itself
             origins = {None if each is None else self.of(each) for each in self._values[name]}
-            self._known[name] = origins.pop() if len(origins) == 1 else None
+            self._known[name] = _common(origins)
         return self._known[name]
 
     def _of_part(self, whole: ast.expr) -> Origin:
@@ -111,7 +126,7 @@ class Origins:
         if is_message_class(value):
             return Made.MESSAGE
         if issubclass(type(value), type):
-            may_return_old_object = type(value.__new__) is FunctionType
+            may_return_old_object = type(value.__new__) is FunctionType or value in (type, super)
             return None if may_return_old_object else Made.OBJECT
         if any(value is each for each in _MAKERS):
             return Made.OBJECT
@@ -126,6 +141,13 @@ class Origins:
         if callee.attr in _TAKING_METHODS and not (has_default and origin is Made.MESSAGE):
             return origin
         return None
+
+
+def _common(origins: set[Origin]) -> Origin:
+    """An object that may come from ``self`` counts as if it did."""
+    if len(origins) == 1:
+        return origins.pop()
+    return max((each for each in origins if isinstance(each, tuple)), default=None)
 
 
 def is_message_class(value: Any) -> bool:

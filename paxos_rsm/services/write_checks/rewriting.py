@@ -6,6 +6,7 @@ the source                             with write checks
 ``x.a = v``, ``x[k] += v``, ``del``    ``edit(x).a = v``
 ``x += v``                             ``x += operand(x, v)``
 ``f(y)``                               ``call(f)(y)``
+``[]``, ``Order()``                    ``made([])``, so that a helper may change it unnoted
 ``x[k]``                               ``read(x)[k]``, because a defaultdict may add a key
 =====================================  ==================================================
 
@@ -41,6 +42,16 @@ _NEVER_SETS = (
     *(ast.Constant, ast.JoinedStr, ast.Starred, ast.Lambda),
     *(ast.List, ast.Tuple, ast.Dict, ast.ListComp, ast.DictComp, ast.GeneratorExp),
 )
+_MAKING_NODES = (
+    ast.List,
+    ast.Dict,
+    ast.Set,
+    ast.ListComp,
+    ast.DictComp,
+    ast.SetComp,
+    ast.Call,
+    ast.Subscript,
+)
 _UNTOUCHED_FIELDS = frozenset({"annotation", "returns", "type_params", "pattern", "ctx", "op", "ops"})
 _CACHES = frozenset({"cache", "lru_cache", "cached_property"})
 
@@ -50,7 +61,11 @@ class _Need(IntEnum):
 
     NOBODY = 0
     COMMANDS = 1
-    QUERIES_TOO = 2
+    READERS = 2
+    QUERIES_TOO = 3
+
+
+_FLAGS = {_Need.COMMANDS: "commands", _Need.READERS: "readers", _Need.QUERIES_TOO: "watches"}
 
 
 def rewrite_module(
@@ -75,7 +90,7 @@ class _FunctionRewriter:
         self._origins = origins
         self._file_name = file_name
         self._field_names = field_names
-        self._adds_checks = False
+        self._adds_checks = self._is_in_comprehension = False
         self._need = _Need.NOBODY
 
     def rewrite(self, function: FunctionNode) -> None:
@@ -131,7 +146,7 @@ class _FunctionRewriter:
         is_target = isinstance(getattr(node, "ctx", None), ast.Store)
         if not self._need or is_target:
             return checked
-        flag = _member(CHECKS, "commands" if self._need is _Need.COMMANDS else "watches", node)
+        flag = _member(CHECKS, _FLAGS[self._need], node)
         if isinstance(node, ast.stmt):
             return _at_start_of(node, ast.If(flag, [checked], [rewrite(node)]))
         return ast.copy_location(ast.IfExp(flag, checked, rewrite(node)), node)
@@ -139,6 +154,15 @@ class _FunctionRewriter:
     # ---- expressions ---------------------------------------------------------------------------------------
 
     def _node(self, node: Any) -> Any:
+        new = self._plain_node(node)
+        if not self._adds_checks or self._is_in_comprehension or not isinstance(node, _MAKING_NODES):
+            return new
+        if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del) or not self._origins.is_new(node):
+            return new
+        self._need = _Need.QUERIES_TOO
+        return _hook(CHECKS, "made", node, new)
+
+    def _plain_node(self, node: Any) -> Any:
         match node:
             case ast.Name() | ast.Constant() | ast.Lambda():
                 return node
@@ -152,6 +176,13 @@ class _FunctionRewriter:
                 return self._update(node)
             case ast.Compare():
                 return self._with_children(node, self._consumed)
+            case ast.Return(ast.Call() as value) if self._origins.of(value) is Made.MESSAGE:
+                return self._with_children(node, self._consumed)
+            case ast.ListComp() | ast.SetComp() | ast.DictComp() | ast.GeneratorExp():
+                outer, self._is_in_comprehension = self._is_in_comprehension, True
+                new = self._with_children(node, self._node)
+                self._is_in_comprehension = outer
+                return new
         new = self._with_children(node, self._node)
         match node:
             case ast.comprehension(is_async=0):
@@ -162,13 +193,13 @@ class _FunctionRewriter:
                 new.value = _in_order("ordered_copy", node.value, new.value)
             case ast.FormattedValue() if node.format_spec is None or node.conversion != -1:
                 new.value = _in_order("text", node.value, new.value)
-            case ast.BinOp(ast.Constant(str()), ast.Mod()):
+            case ast.BinOp(left, ast.Mod()) if _may_be_template(left):
                 new.right = _hook(SETS, "texts", node.right, new.right)
         return new
 
     def _consumed(self, node: Any) -> Any:
         """Rewrites an expression whose value cannot be stored."""
-        return self._part(node) if isinstance(node, ast.Attribute) else self._node(node)
+        return self._part(node) if isinstance(node, ast.Attribute) else self._plain_node(node)
 
     def _with_children(self, node: N, rewrite: Any) -> Any:
         new = _copy_of(node)
@@ -192,8 +223,7 @@ class _FunctionRewriter:
         elif isinstance(origin, Made):
             pass
         elif is_read:
-            need = _Need.QUERIES_TOO if origin else _Need.COMMANDS
-            new.value = self._check("read", node.value, need, new.value)
+            new.value = self._check("read", node.value, _Need.READERS, new.value)
         else:
             new.value = self._check("edit", node.value, _Need.QUERIES_TOO, new.value)
         return new
@@ -313,6 +343,12 @@ def _arguments_of(call: ast.Call) -> list[tuple[int | str, ast.expr]]:
             break
         arguments.append((position, value))
     return arguments + [(each.arg, each.value) for each in call.keywords if each.arg]
+
+
+def _may_be_template(node: ast.expr) -> bool:
+    if isinstance(node, ast.Constant):
+        return type(node.value) is str
+    return (getattr(node, "id", "") or getattr(node, "attr", "")).isupper()
 
 
 def _is_dotted_name(node: ast.expr) -> bool:

@@ -38,6 +38,7 @@ _CONSUMERS: dict[Any, range] = {
     **dict.fromkeys((iter, enumerate, sum, sorted, min, max, str, repr, ascii, format), _FIRST),
     **dict.fromkeys((itertools.islice, itertools.cycle, itertools.accumulate, itertools.pairwise), _FIRST),
     **dict.fromkeys((itertools.groupby, itertools.combinations, itertools.permutations), _FIRST),
+    **dict.fromkeys((itertools.compress, itertools.combinations_with_replacement), _FIRST),
     **dict.fromkeys((filter, functools.reduce, heapq.nsmallest, heapq.nlargest), _SECOND),
     **dict.fromkeys(
         (itertools.filterfalse, itertools.takewhile, itertools.dropwhile, itertools.starmap), _SECOND
@@ -188,6 +189,7 @@ class _Kind(IntEnum):
     DURATION = auto()
     RECORD = auto()
     OTHER = auto()
+    UNORDERED = auto()
 
 
 def _listed(value: Any) -> Any:
@@ -231,6 +233,8 @@ def _key(value: Any) -> tuple[Any, ...]:
         return _Kind.ENUM, cls.__name__, _key(value.value), value.name or ""
     if isinstance(value, timedelta):
         return _Kind.DURATION, value
+    if cls.__hash__ is object.__hash__:  # no state can have it in a set, so it keeps Python's order
+        return (_Kind.UNORDERED,)
     if dataclasses.is_dataclass(cls):
         names = [each.name for each in dataclasses.fields(cls) if each.compare]
     else:

@@ -5,7 +5,6 @@ A write is *certain* if it changes its object, which may or may not be stored. I
 
 import threading
 from collections.abc import Iterator, MappingView, MutableMapping, MutableSequence, MutableSet, Sequence
-from contextlib import suppress
 from enum import Enum
 from functools import cached_property
 from typing import Any, TypeAlias
@@ -32,6 +31,11 @@ VIEWS = (MutableMapping, MutableSequence, MutableSet)
 commands: set["Watch"] = set()
 watches: set["Watch"] = set()
 """The active watches of all threads: those of commands, and all. While these are empty, no hook is called."""
+readers: set["Watch"] = set()
+"""Those that also check reads."""
+_COUNTS = frozenset({int, float, str})
+MADE_MAX = 10_000
+"""Maximum number of new objects that a watch remembers."""
 
 
 class _Local(threading.local):
@@ -55,9 +59,18 @@ class Watch:
         self._caches = {cls: _members_of(cls, cached_property) for cls in self._classes}
         self._records = {cls for cls in self._classes if not issubclass(cls, Enum | Message)}
         self.service: Any = None
+        self._made: dict[int, object] = {}
+        """By ID, objects that this call has made. Only a write that is noted anyway can store one."""
+
+    def note_made(self, value: object) -> None:
+        if len(self._made) >= MADE_MAX:
+            self._made.clear()
+        self._made[id(value)] = value
 
     def may_be_state(self, value: object) -> bool:
         cls = type(value)
+        if id(value) in self._made:
+            return False
         if cls in self._records or value is self.service:
             return True
         if cls in MUTABLE_CONTAINERS:
@@ -78,7 +91,9 @@ class Watch:
             return any(map(self.leads_to_state, value))
         if isinstance(value, Message) or is_field(value):
             return self.may_be_state(value)
-        if cls in MUTABLE_CONTAINERS or self.may_be_state(value) or not callees.is_library_class(cls):
+        if cls in MUTABLE_CONTAINERS or cls in self._records or self.may_be_state(value):
+            return True  # a new one may contain a stored one
+        if not callees.is_library_class(cls):
             return True
         return callable(value) or isinstance(value, Iterator | MappingView)
 
@@ -114,6 +129,7 @@ class CommandWatch(Watch):
         self._targets = [] if keeps_targets else None
         LOCAL.watch = self
         commands.add(self)
+        readers.add(self)
         watches.add(self)
 
     def end(self) -> Sequence[object]:
@@ -127,7 +143,9 @@ class CommandWatch(Watch):
 
     def _stop(self) -> None:
         self.service = LOCAL.watch = None
+        self._made.clear()
         commands.discard(self)
+        readers.discard(self)
         watches.discard(self)
 
     def note_write(self, target: object, site: Site) -> None:
@@ -173,12 +191,13 @@ class QueryWrites(Exception):
 class QueryWatch(Watch):
     """Refuses a query's certain writes to the state. Everything here is local to the member.
 
-    Only a search tells whether an object is stored. So a line that has once changed a copy is trusted from then on,
-    unless its function takes the object from the state.
+    Only a search tells whether an object that the query has not made itself is stored, such as a library's result. So
+    a line that has once changed such an object is trusted from then on, unless its function takes that from the state.
     """
 
-    def __init__(self, declaration: StateDeclaration) -> None:
+    def __init__(self, declaration: StateDeclaration, *, has_defaultdict: bool) -> None:
         super().__init__(declaration)
+        self._checks_reads = has_defaultdict or self._has_messages
         self.refused: str | None = None
         """The attribute that the latest query has tried to change."""
         self._path = ""
@@ -193,14 +212,24 @@ class QueryWatch(Watch):
         self.service, self._path, self.refused = service, path, None
         self._outer, LOCAL.watch = LOCAL.watch, self
         watches.add(self)
+        if self._checks_reads:
+            readers.add(self)
 
     def end(self) -> None:
         LOCAL.watch, self._outer, self.service = self._outer, None, None
         watches.discard(self)
+        readers.discard(self)
+        self._made.clear()
         while self._new_keys:
             target, key = self._new_keys.pop()
-            with suppress(KeyError):  # the read has failed
+            if key in target and self._is_untouched(target[key]):
                 del target[key]
+
+    def _is_untouched(self, default: object) -> bool:
+        """A query cannot have filled a stored value. So a filled one is in a cache, which must keep it."""
+        if isinstance(default, Message):
+            return not default.ListFields()
+        return type(default) not in MUTABLE_CONTAINERS | _COUNTS or not default
 
     def note_write(self, target: object, site: Site) -> None:
         if target is self.service or (self._path, site) in self._trusted:
@@ -209,12 +238,12 @@ class QueryWatch(Watch):
         if attribute is not None:
             self.refused = attribute
             raise QueryWrites(f"a query must not change a value in self.{attribute}. Change a copy")
+        self.note_made(target)
         if not self._is_taken_from_state(site):
             self._trusted.add((self._path, site))
 
     def note_new_key(self, target: Any, key: object, site: Site) -> None:
-        if self._is_taken_from_state(site):
-            self._new_keys.append((target, key))
+        self._new_keys.append((target, key))
 
     def _is_taken_from_state(self, site: Site) -> bool:
         _, _, _, names = site

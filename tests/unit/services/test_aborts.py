@@ -18,6 +18,8 @@ from tests.support.idioms import ABORT, HARMLESS, HEAD, WRITES, IdiomMember, imp
 
 DEFERRED = "UNAVAILABLE"
 COUNT_AND_ABORT = f"self.count += 1\n{ABORT}"
+REPEATABLE_WRITES = [each for each in listed(WRITES) if not each.startswith(("self.memo", "self.hits"))]
+"""The others let an unsaved attribute refer to the state, so later commands would differ after a restart."""
 WRAPPINGS = [
     "{}",
     "if self.count >= 0:\n{inner}",
@@ -29,7 +31,7 @@ WRAPPINGS = [
 
 def random_body(rnd):
     idioms = rnd.choices(listed(HARMLESS), k=rnd.randrange(3)) + rnd.choices(
-        listed(WRITES), k=rnd.randrange(3)
+        REPEATABLE_WRITES, k=rnd.randrange(3)
     )
     rnd.shuffle(idioms)
     # The state changes during a run, so an idiom may raise.
@@ -49,7 +51,6 @@ def test_no_abort_of_random_idioms_changes_a_running_or_a_restarted_member(tmp_p
         if case % 12 == 0:  # before the idioms have emptied the state
             running = IdiomMember(cls)
         restarted = IdiomMember(cls, list(running.machine.snapshot()))
-        running.machine.memo, running.machine.hits = {}, 0  # they may refer to the state
         restarted.slot = running.slot
         before = running.machine.dump()
         (result,) = {running.do(case), restarted.do(case)}
@@ -79,7 +80,7 @@ def test_a_second_abort_after_a_write_defers_the_rest_of_its_slot(tmp_path, writ
     assert member.do(1) == "None"
 
 
-@pytest.mark.parametrize("write", ["pass", "grow([])", "operator.iadd(self.numbers, [])"])
+@pytest.mark.parametrize("write", ["pass", "grow(self.cart().index['x'])", "touch(self.numbers)"])
 def test_an_undo_in_vain_defers_nothing_because_other_members_may_not_need_it(tmp_path, write):
     member = IdiomMember(service_of(tmp_path, [f"{write}\n{ABORT}"]))
     assert member.share_slot(0, 0, 0) == ["ABORTED"] * 3
@@ -140,6 +141,19 @@ def test_an_upgraded_cluster_keeps_its_aborts_until_changed_code_chooses(tmp_pat
         assert is_kept(chosen) == is_kept(deployed(first, chosen)) == expected
 
 
+def test_a_cache_does_not_carry_pythons_order_into_format_4(tmp_path):
+    more = "@cached_property\ndef roster(self): return list({8, 1, 16})"
+    member = member_of_format_3(service_of(tmp_path, ["return self.roster"], more))
+    assert member.ask(0) != "[1, 8, 16]"
+    begin_own_terms(member)
+    assert member.do(0) == "[1, 8, 16]"
+
+
+def test_objects_that_hash_by_address_may_refer_to_each_other(tmp_path):
+    body = "@dataclass(eq=False)\nclass Node:\n    peer: object\nnode = Node(None); node.peer = node\n"
+    assert IdiomMember(service_of(tmp_path, [body + "return len([*{node, Node(node)}])"])).do(0) == "2"
+
+
 # ---- queries ---------------------------------------------------------------------------------------------------
 
 QUERY_WRITES = [
@@ -169,15 +183,23 @@ def test_a_query_fails_before_it_changes_a_stored_value(tmp_path):
 def test_a_query_may_change_whatever_is_not_stored(tmp_path):
     bodies = [each for each in listed(HARMLESS) if "cancel" not in each]
     bodies += ['copy.deepcopy(self.cart()).add("z")', "self.cart().names.sort()", "grow(Note().tags)"]
-    bodies += ['self.carts["a"].counts["new"], self.notes["a"].marks["new"]']
+    bodies += ['self.carts["a"].counts["new"], self.notes["a"].marks["new"]', 'self.cart().counts["new"]']
     member = IdiomMember(service_of(tmp_path, bodies))
     before = member.machine.dump()
     for case, body in enumerate(bodies):
         assert (member.ask(case), member.machine.dump()) == ("None", before), body
 
 
-def test_a_line_that_takes_its_object_from_the_state_is_never_trusted(tmp_path):
-    member = IdiomMember(service_of(tmp_path, ['self.lists.get("z", []).append(1)', 'self.lists["z"] = []']))
+@pytest.mark.parametrize(
+    "body",
+    [
+        'self.lists.get("z", []).append(1)',
+        'grow(self.lists.get("z") or [])',
+        'rows = self.lists.get("z")\nif not rows: rows = re.findall("a", "a")\nrows.sort()',
+    ],
+)
+def test_a_line_that_has_changed_a_copy_may_not_change_the_state_later(tmp_path, body):
+    member = IdiomMember(service_of(tmp_path, [body, 'self.lists["z"] = [2, 1]']))
     assert [member.ask(0), member.do(1), member.ask(0)] == ["None", "None", "UNKNOWN"]
 
 
@@ -259,6 +281,7 @@ def test_code_without_source_counts_as_a_write(tmp_path):
 
 
 def test_a_server_refuses_code_that_differs_from_its_source(tmp_path):
+    parts_of(import_text(tmp_path, HEAD).Idioms()).program.require_same_results()
     module = import_text(tmp_path, HEAD)
     (tmp_path / f"{module.__name__}.py").write_text(HEAD.replace("items.append(item)", "items.append(1)"))
     with pytest.raises(ConfigError, match="differs from its source"):

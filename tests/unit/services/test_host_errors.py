@@ -24,6 +24,7 @@ FATAL = {
     "one, other = socket.socketpair()\nwith one, other: one.settimeout(0.001); one.recv(1)": TimeoutError,
     "import a_module_that_is_missing": ImportError,
     "raise MemoryError": MemoryError,
+    "@functools.cache\ndef total(n): return n and total(n - 1)\ntotal(100_000)": RecursionError,
 }
 
 

@@ -21,7 +21,7 @@ class Port:
 
     def __init__(self, cls):
         self.member = IdiomMember(cls)
-        self.now = 0
+        self.now = 100
         self.local = local_state_of(self.member.machine)
         self.local.clock = lambda: self.now
         self.resting = RestingMethods(self.member.machine)
@@ -51,7 +51,7 @@ def test_the_connection_that_has_caused_an_undo_waits_four_times_as_long(port):
     port.fail("bad")
     unsent = {port.call(each): command_of(NEW) for each in ("bad", "good")}
     assert port.ready(unsent) == ["good"]
-    port.now = 4
+    port.now += 4
     assert port.ready(unsent) == ["bad", "good"]
 
 
@@ -69,7 +69,7 @@ def test_no_call_waits_long_enough_to_expire_a_timeout(port):
     cases = {"stranger": FAILING, "new": NEW, "worker": VALID}
     unsent = {port.call(connection): command_of(case) for connection, case in cases.items()}
     assert port.ready(unsent) == []
-    port.now = 5
+    port.now += 5
     assert port.ready(unsent) == ["worker", "new", "stranger"]
 
 

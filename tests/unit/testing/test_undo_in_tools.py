@@ -78,7 +78,7 @@ def test_the_setting_accepts_an_abort_after_a_change(names, count):
 
 
 def test_a_missed_write_fails_the_test_and_an_undo_in_vain_warns(tmp_path):
-    cls = service_of(tmp_path, [f"{each}\n{ABORT}" for each in (listed(MISSED)[0], "grow([])")])
+    cls = service_of(tmp_path, [f"{each}\n{ABORT}" for each in (listed(MISSED)[0], "touch(self.numbers)")])
     stub = import_module("idioms_pb2_grpc").IdiomsStub(ServiceTester(cls).channel())
     with pytest.raises(AssertionError, match="no write check"):
         stub.Do(Note(text="case0"))
