@@ -99,6 +99,8 @@ class Connection(SendingHalf):
       and close the socket.
     """
 
+    __eq__, __hash__ = object.__eq__, object.__hash__  # the port of a service keeps it in a set
+
     certificate: Mapping[str, Any] | None = None
     """The peer's certificate, verified, in the form of ``SSLObject.getpeercert``."""
     failed: str = ""
