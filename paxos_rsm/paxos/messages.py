@@ -253,6 +253,17 @@ class Stopping:
 
 
 @record
+class ResultRecords:
+    """The sender's checksums of the results of the slots from ``first`` on (services/upgrade/replay_check.py)."""
+
+    first: Slot
+    records: tuple[int, ...]
+    applied_slot: Slot
+    """0 while the sender has no usable state."""
+    wants_reply: bool
+
+
+@record
 class TimerRequest:
     """Asks the leader for the remaining time of timers of the state machine (timer_requests.py)."""
 
@@ -298,6 +309,7 @@ Message: TypeAlias = (
     | MarkDigest
     | Prepared
     | Stopping
+    | ResultRecords
     | TimerRequest
     | TimerReply
 )

@@ -46,7 +46,7 @@ The role of a node decides what it does with a message::
 
 A leader or candidate steps down when it learns of a higher ballot (:meth:`Node._overtaken`). Forward, ReadRequest and
 ChangeRequest are relayed once at most. The driver handles FetchSnapshot, SnapshotChunk, StateDigest, MarkDigest,
-Prepared, Stopping, TimerRequest and TimerReply.
+Prepared, Stopping, ResultRecords, TimerRequest and TimerReply.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set

@@ -848,6 +848,42 @@ class Stopping(_message.Message):
 Global___Stopping: _TypeAlias = Stopping  # noqa: Y015
 
 @_typing.final
+class ResultRecords(_message.Message):
+    """A part of the file `results` of a member of a service. Only for peers that know format 4 of the terms."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    APPLIED_SLOT_FIELD_NUMBER: _builtins.int
+    WANTS_REPLY_FIELD_NUMBER: _builtins.int
+    first: _builtins.int
+    """the slot of the first record"""
+    applied_slot: _builtins.int
+    """0 while the sender has no usable state"""
+    wants_reply: _builtins.bool
+    """asks for the receiver's records of these slots"""
+    @_builtins.property
+    def records(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """for each slot, weight << 32 | checksum; 0: no record"""
+
+    def __init__(
+        self,
+        *,
+        first: _builtins.int = ...,
+        records: _abc.Iterable[_builtins.int] | None = ...,
+        applied_slot: _builtins.int = ...,
+        wants_reply: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_slot", b"applied_slot", "first", b"first", "records", b"records", "wants_reply", b"wants_reply"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResultRecords: _TypeAlias = ResultRecords  # noqa: Y015
+
+@_typing.final
 class Member(_message.Message):
     """---- membership --------------------------------------------------------------------------------------------"""
 
@@ -1127,6 +1163,7 @@ class PeerMessage(_message.Message):
     MARK_DIGEST_FIELD_NUMBER: _builtins.int
     PREPARED_FIELD_NUMBER: _builtins.int
     STOPPING_FIELD_NUMBER: _builtins.int
+    RESULT_RECORDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def prepare(self) -> Global___Prepare: ...
     @_builtins.property
@@ -1175,6 +1212,8 @@ class PeerMessage(_message.Message):
     def prepared(self) -> Global___Prepared: ...
     @_builtins.property
     def stopping(self) -> Global___Stopping: ...
+    @_builtins.property
+    def result_records(self) -> Global___ResultRecords: ...
     def __init__(
         self,
         *,
@@ -1202,12 +1241,13 @@ class PeerMessage(_message.Message):
         mark_digest: Global___MarkDigest | None = ...,
         prepared: Global___Prepared | None = ...,
         stopping: Global___Stopping | None = ...,
+        result_records: Global___ResultRecords | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["accept", b"accept", "accepted", b"accepted", "catch_up", b"catch_up", "catch_up_reply", b"catch_up_reply", "change_reply", b"change_reply", "change_request", b"change_request", "decide", b"decide", "fetch_snapshot", b"fetch_snapshot", "forward", b"forward", "hand_over", b"hand_over", "heartbeat", b"heartbeat", "heartbeat_reply", b"heartbeat_reply", "mark_digest", b"mark_digest", "message", b"message", "nack", b"nack", "prepare", b"prepare", "prepared", b"prepared", "promise", b"promise", "read_reply", b"read_reply", "read_request", b"read_request", "snapshot_chunk", b"snapshot_chunk", "state_digest", b"state_digest", "stopping", b"stopping", "timer_reply", b"timer_reply", "timer_request", b"timer_request"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["accept", b"accept", "accepted", b"accepted", "catch_up", b"catch_up", "catch_up_reply", b"catch_up_reply", "change_reply", b"change_reply", "change_request", b"change_request", "decide", b"decide", "fetch_snapshot", b"fetch_snapshot", "forward", b"forward", "hand_over", b"hand_over", "heartbeat", b"heartbeat", "heartbeat_reply", b"heartbeat_reply", "mark_digest", b"mark_digest", "message", b"message", "nack", b"nack", "prepare", b"prepare", "prepared", b"prepared", "promise", b"promise", "read_reply", b"read_reply", "read_request", b"read_request", "result_records", b"result_records", "snapshot_chunk", b"snapshot_chunk", "state_digest", b"state_digest", "stopping", b"stopping", "timer_reply", b"timer_reply", "timer_request", b"timer_request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept", b"accept", "accepted", b"accepted", "catch_up", b"catch_up", "catch_up_reply", b"catch_up_reply", "change_reply", b"change_reply", "change_request", b"change_request", "decide", b"decide", "fetch_snapshot", b"fetch_snapshot", "forward", b"forward", "hand_over", b"hand_over", "heartbeat", b"heartbeat", "heartbeat_reply", b"heartbeat_reply", "mark_digest", b"mark_digest", "message", b"message", "nack", b"nack", "prepare", b"prepare", "prepared", b"prepared", "promise", b"promise", "read_reply", b"read_reply", "read_request", b"read_request", "snapshot_chunk", b"snapshot_chunk", "state_digest", b"state_digest", "stopping", b"stopping", "timer_reply", b"timer_reply", "timer_request", b"timer_request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept", b"accept", "accepted", b"accepted", "catch_up", b"catch_up", "catch_up_reply", b"catch_up_reply", "change_reply", b"change_reply", "change_request", b"change_request", "decide", b"decide", "fetch_snapshot", b"fetch_snapshot", "forward", b"forward", "hand_over", b"hand_over", "heartbeat", b"heartbeat", "heartbeat_reply", b"heartbeat_reply", "mark_digest", b"mark_digest", "message", b"message", "nack", b"nack", "prepare", b"prepare", "prepared", b"prepared", "promise", b"promise", "read_reply", b"read_reply", "read_request", b"read_request", "result_records", b"result_records", "snapshot_chunk", b"snapshot_chunk", "state_digest", b"state_digest", "stopping", b"stopping", "timer_reply", b"timer_reply", "timer_request", b"timer_request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["prepare", "promise", "accept", "accepted", "nack", "decide", "heartbeat", "heartbeat_reply", "catch_up", "catch_up_reply", "forward", "read_request", "read_reply", "change_request", "change_reply", "hand_over", "fetch_snapshot", "snapshot_chunk", "state_digest", "timer_request", "timer_reply", "mark_digest", "prepared", "stopping"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["prepare", "promise", "accept", "accepted", "nack", "decide", "heartbeat", "heartbeat_reply", "catch_up", "catch_up_reply", "forward", "read_request", "read_reply", "change_request", "change_reply", "hand_over", "fetch_snapshot", "snapshot_chunk", "state_digest", "timer_request", "timer_reply", "mark_digest", "prepared", "stopping", "result_records"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 

@@ -44,6 +44,7 @@ from tests.campaigns.programs.object_time import object_time
 from tests.campaigns.programs.overload import overload
 from tests.campaigns.programs.raw_rollout import raw_rollout
 from tests.campaigns.programs.repairs import repairs
+from tests.campaigns.programs.replays import replays
 from tests.campaigns.programs.rollout import rollout
 from tests.campaigns.programs.runners import intervals, leaders, partitions
 from tests.campaigns.programs.seats import seats
@@ -66,7 +67,19 @@ PROGRAMS = {
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats, overload, long_leases, wrong_clock, narrow_link),
         *(journal, declared_journal, rollout, edits, raw_rollout, replaced_clock),
-        *(barriers, groups, updates, views, repairs, undos, errands, heartbeats, disasters, founders),
+        *(
+            barriers,
+            groups,
+            updates,
+            views,
+            repairs,
+            replays,
+            undos,
+            errands,
+            heartbeats,
+            disasters,
+            founders,
+        ),
         *(
             examples.cashier,
             examples.worker,

@@ -35,6 +35,7 @@ from paxos_rsm.server.app import Server
 from paxos_rsm.server.assembly import ServerHost
 from paxos_rsm.server.bootstrap import code_file
 from paxos_rsm.server.bootstrap.machine_loading import load_machine
+from paxos_rsm.slot_log.datadir.results_file import RESULTS_NAME
 from paxos_rsm.util.os.fork_signals import give_forks_default_signals
 from paxos_rsm.util.os.forks import close_in_children
 
@@ -132,6 +133,7 @@ def _is_watched(source: Path, project: Path) -> bool:
 async def _serve(machine_name: str, machine: DevMachine, folder: DevFolder, address: str) -> None:
     # The server would refuse changed code if it found the hash of the previous code.
     (folder.member / code_file.NAME).unlink(missing_ok=True)
+    (folder.member / RESULTS_NAME).unlink(missing_ok=True)  # it would refuse changed results too
     # Clients cannot dial 0.0.0.0. They reach a container through a port that is published on 127.0.0.1.
     host, _, port = address.partition(":")
     advertised_host = "127.0.0.1" if host == "0.0.0.0" else host

@@ -28,6 +28,7 @@ from paxos_rsm.services.machine.sources import LoggedSources, redirect_early, re
 from paxos_rsm.services.machine.steps import Steps
 from paxos_rsm.services.machine.undo_log import UndoLog
 from paxos_rsm.services.machine.upgrades import Upgrades
+from paxos_rsm.services.messages.calls import essence_of
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.state.codec import DeclaredCodec, HandWrittenCodec, StateCodec
 from paxos_rsm.services.state.declared.declaration import declaration_of
@@ -230,7 +231,12 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     # ---- calls ---------------------------------------------------------------------------------------------
 
     def apply(self, command: bytes, at: Position) -> bytes:
-        return self.__parts.dispatcher.apply(self, command, at)
+        result = self.__parts.dispatcher.apply(self, command, at)
+        upgrades = self.__parts.upgrades
+        # Earlier formats sort no sets, so a correct response may differ in each process.
+        has_stable_responses = upgrades.name.format > THIRD_FORMAT
+        upgrades.results.note_result(essence_of(result, with_response=has_stable_responses))
+        return result
 
     def query(self, request: bytes) -> bytes:
         return self.__parts.dispatcher.query(self, request)

@@ -103,6 +103,8 @@ class Steps:
 
         A step of the user's code has a ``place``, which is its method and its slot.
         """
+        if place is not None:
+            self._upgrades.results.note_step(place[0])
         terms = self._upgrades.terms
         undo_log = self._prepare_undo(machine, terms)
         time_ms = vars(machine).get("time_ms", 0)  # the property would count this as a read by the user
@@ -202,6 +204,7 @@ class Steps:
 
     def count_exception(self, machine: UsersService, name: str) -> None:
         self._local.exceptions.add(name, machine.time_ms)
+        self._upgrades.results.note_exception()
 
     def undo(self, machine: UsersService, name: str, slot: int, remedy: str) -> None:
         """Takes back all changes since the latest step that has returned. The terms must undo exceptions."""

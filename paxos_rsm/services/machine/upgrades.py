@@ -14,6 +14,7 @@ from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.machines.frames import Frame
 from paxos_rsm.machines.internal import NO_VERSION, TERMS_FORMAT_2
 from paxos_rsm.machines.pausing import CodeHistory, LoggedTerms
+from paxos_rsm.machines.slot_results import SlotResults
 from paxos_rsm.machines.upgrade import (
     NEW_CODE,
     PAUSES,
@@ -68,6 +69,7 @@ class Upgrades(LoggedTerms):
     def __init__(self, schema: ServiceSchema, codec: StateCodec) -> None:
         self._schema = schema
         self._codec = codec
+        self.results = SlotResults()
         self.terms: Terms | None = None
         """The latest terms in the log."""
         self.serving: Terms | None = None

@@ -232,6 +232,13 @@ def decode_result(result: bytes) -> ServiceResult:
         return ServiceResult()
 
 
+def essence_of(result: bytes, *, with_response: bool) -> bytes:
+    """Returns what a replay must repeat. Of a failure, that is only the code, because a library may reword its text."""
+    if result.startswith(SUCCESS_PREFIX):
+        return result if with_response else SUCCESS_PREFIX
+    return b"code %d" % decode_result(result).code
+
+
 def response_of(result: bytes, command: bytes = b"") -> bytes:
     """Returns the serialized response in a result, or raises its status as a StatusError.
 

@@ -354,6 +354,7 @@ _CONVERTERS = (
     _Converter(m.MarkDigest, code=PLAIN, slot=COUNT, digest=PLAIN, is_resting=PLAIN, sits_out=PLAIN),
     _Converter(m.Prepared, slot=COUNT, conversion=PLAIN, source=PLAIN),
     _Converter(m.Stopping, is_reply=PLAIN),
+    _Converter(m.ResultRecords, first=SLOT, records=ITEMS, applied_slot=COUNT, wants_reply=PLAIN),
     _Converter(m.TimerRequest, request_id=PLAIN, timers=ITEMS, restarts=PLAIN, hops=PLAIN),
     _Converter(m.TimerReply, request_id=PLAIN, index=COUNT, remaining_ms=ITEMS, is_final=PLAIN),
 )

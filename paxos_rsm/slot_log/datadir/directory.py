@@ -7,6 +7,7 @@
     member      etcd_directory.py, if the path contains "etcd"
     new-cluster new_cluster.py, until the first start
     restoring   restore.py, while a restore replaces the member
+    results     results_file.py, for a service
     snapshots/  snapshot_files.py
     set-aside/  set_aside.py, if the directory has had another member
 
@@ -50,6 +51,7 @@ from paxos_rsm.slot_log.datadir.initial import (
     read_initial,
 )
 from paxos_rsm.slot_log.datadir.replacement import finish_replacement
+from paxos_rsm.slot_log.datadir.results_file import ResultsFile
 from paxos_rsm.slot_log.datadir.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
 from paxos_rsm.slot_log.wal.base import REPLACE_MEMBER, DrawBits, Recovered
 from paxos_rsm.slot_log.wal.files import FileLock, FileSystem, is_lost, is_no_space, missing, storage_error
@@ -101,6 +103,7 @@ class DataDirectory:
     """Size of the backup that :meth:`initial` has read."""
     _has_reported_initial: bool = False
     _identity_lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
+    _results: ResultsFile | None = None
 
     def __post_init__(self) -> None:
         self.log.on_lost = self.check
@@ -182,6 +185,12 @@ class DataDirectory:
         self.initial_bytes = initial.backup.size
         return initial
 
+    def results(self) -> ResultsFile:
+        """Opens the file ``results`` at the first call. Raises StorageError."""
+        if self._results is None:
+            self._results = ResultsFile(self.files, self.path, self.identity.incarnation)
+        return self._results
+
     def change_identity(self, **changes: Any) -> None:
         """Changes fields of the identity durably. Any thread may call this. Raises OSError."""
         with self._identity_lock:
@@ -202,6 +211,8 @@ class DataDirectory:
     def close(self) -> None:
         """Closes the log and releases the lock, even if it raises LogIOError or DiskFull."""
         with contextlib.closing(self._lock):
+            if self._results is not None:
+                self._results.close()
             self.log.close()
 
     def report_to(self, on_lost: Callable[[Sequence[str]], None], on_repaired: Callable[[], None]) -> None:

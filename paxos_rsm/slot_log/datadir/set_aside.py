@@ -21,6 +21,7 @@ from paxos_rsm.slot_log.datadir.initial import (
     RESTORING_NAME,
     discard_restoring,
 )
+from paxos_rsm.slot_log.datadir.results_file import RESULTS_NAME
 from paxos_rsm.slot_log.datadir.snapshot_files import SNAPSHOTS_NAME
 from paxos_rsm.slot_log.wal.files import FileSystem, names_in, storage_error
 from paxos_rsm.slot_log.wal.recovery import LOG_NAME
@@ -29,7 +30,7 @@ SET_ASIDE_NAME = "set-aside"
 UNFINISHED_NAME = "setting-aside"
 _FOLDERS = (LOG_NAME, SNAPSHOTS_NAME)
 _INITIAL_FILES = (INITIAL_NAME, NEXT_INITIAL_NAME)
-_FILES = ("machine", "others", *_INITIAL_FILES, NEXT_IDENTITY_NAME, IDENTITY_NAME)
+_FILES = ("machine", "others", RESULTS_NAME, *_INITIAL_FILES, NEXT_IDENTITY_NAME, IDENTITY_NAME)
 """The first two are those of server/bootstrap/code_file.py and server/bootstrap/other_members.py."""
 
 

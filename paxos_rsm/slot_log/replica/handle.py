@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from paxos_rsm.slot_log.transport.transport import TurnedAway
 
 WHY_BLOCKED = "this member has new code, and waits for the others to pause; use another one"
+WHY_OTHER_RESULTS = "this member has replayed its log with other results; use another one"
 WHY_REPAIRING = "the state of this member has differed from that of the others; use another one"
 
 
@@ -169,6 +170,8 @@ class ReplicaHandle:
 
     @property
     def why_blocked(self) -> str:
+        if self._replica.policy.has_other_results:
+            return WHY_OTHER_RESULTS
         return WHY_BLOCKED if self._loop.is_blocked else WHY_REPAIRING
 
     @property

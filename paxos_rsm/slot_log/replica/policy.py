@@ -9,9 +9,10 @@ from typing import ClassVar
 from paxos_rsm.machines.frames import FrameOutcome, TimedOut
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.upgrade import ServicePhase
-from paxos_rsm.paxos.messages import Prepared, Stopping
+from paxos_rsm.paxos.messages import Prepared, ResultRecords, Stopping
 from paxos_rsm.paxos.node import Node
-from paxos_rsm.paxos.types import NodeId, Slot
+from paxos_rsm.paxos.types import Entry, NodeId, Slot
+from paxos_rsm.slot_log.datadir.results_file import ResultsFile
 from paxos_rsm.slot_log.replica.checks.comparison import EQUAL, Difference
 from paxos_rsm.slot_log.replica.checks.state_check import StateCheck
 from paxos_rsm.slot_log.replica.pending_reads import PendingReads
@@ -50,6 +51,8 @@ class ReplicaParts:
     """Makes this server send the frames of its sessions again."""
     on_dropped: Callable[[Sequence[bytes]], None]
     """Gets the forwarded frames that the leader has not accepted."""
+    open_results: Callable[[], ResultsFile] | None = None
+    """Opens the file in which a service records its results."""
 
 
 @mutable
@@ -108,8 +111,11 @@ class Policy:
         """Says what an upgrade waits for, and what the operator can do. None if this member knows of nothing."""
         return None
 
-    def receive(self, sender: NodeId, message: Prepared | Stopping) -> None:
+    def receive(self, sender: NodeId, message: Prepared | Stopping | ResultRecords) -> None:
         """Handles a message that only the members of a service send."""
+
+    def note_link_up(self, peer: NodeId) -> None:
+        """Called for a service when a stream to a peer has opened, before any vote is sent on it."""
 
     def note_peer_down(self, peer: NodeId) -> None:
         """Called when the last stream to a peer has closed."""
@@ -120,6 +126,18 @@ class Policy:
 
     def admit_next_slot(self) -> bool:
         """Returns whether this code may apply the next decided slot. If not, the member is blocked from now on."""
+        return True
+
+    def admit_results(self, slot: Slot, entry: Entry) -> bool:
+        """Returns whether callers may see the slot that a service has just applied. If not, the member is blocked."""
+        return True
+
+    @property
+    def has_other_results(self) -> bool:
+        """Whether this member is blocked because a replay has not repeated its results."""
+        return False
+
+    def may_copy_from(self, peer: NodeId) -> bool:
         return True
 
     def snapshot_to_fetch(self, peer: NodeId, at_least: Slot) -> tuple[NodeId, Slot] | None:
@@ -140,6 +158,9 @@ class Policy:
 
     def note_started(self, *, from_backup: bool) -> None:
         """Called once the snapshot is loaded. ``from_backup``: the cluster was founded from a backup."""
+
+    def note_caught_up(self) -> None:
+        """Called once, before this process serves its first read or logs its first command."""
 
     def note_installed(self) -> None:
         """Called once a fetched snapshot has replaced the state."""

@@ -33,6 +33,7 @@ from paxos_rsm.paxos.messages import (
     Promise,
     ReadReply,
     ReadRequest,
+    ResultRecords,
     SnapshotChunk,
     StateDigest,
     Stopping,
@@ -42,6 +43,7 @@ from paxos_rsm.paxos.messages import (
 from paxos_rsm.paxos.node import HELD_UP_TIMEOUTS_MAX, Node
 from paxos_rsm.paxos.ready import Write
 from paxos_rsm.paxos.types import Batch, Entry, NodeId, Route, Slot, split_frames
+from paxos_rsm.slot_log.datadir.results_file import ResultsFile
 from paxos_rsm.slot_log.replica.checks.comparison import EQUAL, Comparison, Difference, StateVerdict
 from paxos_rsm.slot_log.replica.checks.forked_logs import LogSamples
 from paxos_rsm.slot_log.replica.checks.padding import Padding
@@ -113,6 +115,7 @@ class Replica:
         policy_of: Callable[[ReplicaParts], Policy],
         notices: Notices | None = None,
         states: StateCheck | None = None,
+        open_results: Callable[[], ResultsFile] | None = None,
     ) -> None:
         """``now`` returns seconds, to measure latencies. ``ask_turn`` asks the driver to call :meth:`turn` soon.
 
@@ -183,6 +186,7 @@ class Replica:
                 ask_turn=ask_turn,
                 forget_sent=lambda: self._router.forget_sent(),
                 on_dropped=self._expiry.dropped,
+                open_results=open_results,
             )
         )
         self._router: FrameRouter = FrameRouter(self.local, self.reads, self.policy, notices, peers)
@@ -223,7 +227,7 @@ class Replica:
                 case MarkDigest():
                     if self.states is not None:
                         self.states.heard(sender, message)
-                case Prepared() | Stopping():
+                case Prepared() | Stopping() | ResultRecords():
                     self.policy.receive(sender, message)
                 case TimerRequest():
                     self.timer_requests.asked(sender, message)
@@ -438,7 +442,10 @@ class Replica:
                     f"slot {slot} holds a batch that cannot be split into frames: {error}. This is a bug in paxos_rsm, "
                     "or another program sends to its peer port"
                 ) from error
-            for outcome in self.machine.apply_slot(slot, frames):
+            outcomes = self.machine.apply_slot(slot, frames)
+            if self.machine.terms is not None and not self.policy.admit_results(slot, entry):
+                return  # a service gets one slot at a time
+            for outcome in outcomes:
                 applied(outcome)
                 if type(outcome) is Executed and outcome.results:
                     self._padding.changed(slot)
@@ -455,6 +462,7 @@ class Replica:
 
     def _on_caught_up(self) -> None:
         """Runs at the first successful linearizable read. Samples the log, and sends the frames that waited for it."""
+        self.policy.note_caught_up()
         self.log_samples.keep()  # a fork after a restore begins shortly before the applied slot
         if self.notices is not None:
             self._router.forget_sent()
@@ -475,7 +483,7 @@ class Replica:
         peer, at_least = chosen
         if peer == self.transfer.failed_peer:
             watermarks = self.node.peer_watermarks
-            others = sorted(self.node.reachable - {self.node.me, peer})
+            others = sorted(filter(self.policy.may_copy_from, self.node.reachable - {self.node.me, peer}))
             if candidates := [node for node in others if watermarks[node] >= at_least]:
                 peer = candidates[self.transfer.begun % len(candidates)]
         # A server without state keeps asking for any snapshot, so it could begin and abandon the same one forever.

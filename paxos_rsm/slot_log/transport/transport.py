@@ -127,6 +127,8 @@ class Transport:
     """Judges the decided entries of a peer that would be accepted otherwise."""
     on_accepted: Callable[[Hello], None] = lambda theirs: None
     """Gets each Hello that this server accepts."""
+    on_link_up: Callable[[NodeId], None] = lambda node: None
+    """Called once messages can be sent to a peer. ``on_peer_up`` may come earlier, with the peer's own stream."""
     dial: Callable[[Member], str] = lambda member: member.peer_url
     """Returns the URL at which to connect to a member."""
     tls: PeerTls = field(default_factory=PeerTls)
@@ -342,6 +344,10 @@ class Transport:
             timer: min([version, *(versions.get(timer, 0) for versions in known)])
             for timer, version in own.machine_versions.items()
         }
+
+    def versions_of(self, node: NodeId) -> Mapping[int, int]:
+        peer = self._met.get(node)
+        return {} if peer is None else peer.hello.machine_versions
 
     def other_codes(self) -> dict[NodeId, MemberCode]:
         """Returns what each other member that is connected has announced about its service."""
@@ -607,6 +613,8 @@ class Transport:
     def _link_up(self, link: PeerLink, theirs: Hello) -> None:
         self._by_node[theirs.member.incarnation] = link
         self._stream_up(theirs)
+        if not self._closed:
+            self.on_link_up(theirs.member.incarnation)
 
     def _link_down(self, link: PeerLink, node: NodeId) -> None:
         if self._by_node.get(node) is link:

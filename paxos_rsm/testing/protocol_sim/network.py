@@ -338,6 +338,10 @@ class SimulatedPeers:
         versions = self._server.loop.watched.interfaces.versions
         return dict(versions) if self._all_are_new else dict.fromkeys(versions, 1)
 
+    def versions_of(self, node: NodeId) -> Mapping[int, int]:
+        """All servers run the same release."""
+        return self._server.loop.watched.interfaces.versions
+
     def other_codes(self) -> Mapping[NodeId, MemberCode]:
         """Returns none. All servers run the same service, so no leader has a reason to pause it."""
         return {}

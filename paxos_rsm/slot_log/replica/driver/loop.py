@@ -151,6 +151,7 @@ class ReplicaLoop:
             policy_of,
             notices,
             states,
+            directory.results,
         )
         self.roster = Roster(node, self.network, initial, settings.tick_ms)
         self._files = SnapshotThread(self.ask_turn, self.on_failed)
@@ -182,6 +183,7 @@ class ReplicaLoop:
         self.refusal_watchers: list[Callable[[bool], None]] = []
         self._refused_calls = self._stood_by = False
         """What the watchers and the log were last told about a repair."""
+        self._has_other_results = False
         self.times = EntryTimes()
         self.read_waits = Histogram(WAIT_SECONDS)
         self.started_at_slot: Slot = 0
@@ -424,9 +426,22 @@ class ReplicaLoop:
         self.times.begin_applying(self.ticker.now)
         self.replica.apply(effects)
         self.times.end_applying()
-        if effects.decided:
+        if self._steps is not None:
+            self._follow_replay_check()
+        if effects.decided and not self._has_other_results:
             for applied in self.applied_watchers:
                 applied()
+
+    def _follow_replay_check(self) -> None:
+        """Takes a service's state out of use when its results are overruled, and back into use if they stand."""
+        has_other_results = self.replica.policy.has_other_results
+        if has_other_results == self._has_other_results:
+            return
+        self._has_other_results = has_other_results
+        if has_other_results:
+            self.snapshots.begin_installing()
+        else:
+            self.snapshots.cancel_installing()
 
     def _tick(self) -> None:
         """Does the periodic work for the elapsed ticks: timeouts, state comparisons, joining members and snapshots.
@@ -459,6 +474,7 @@ class ReplicaLoop:
                 )
         if replica.settings.is_raw:
             self._announce_repair()
+            self._follow_replay_check()
         for member in self.network.arrived():
             node.request_join(member)
         self.snapshots.tick()
@@ -528,7 +544,10 @@ class ReplicaLoop:
         """Handles a peer's messages, and sends the immediate replies. Returns whether a turn must follow."""
         if self._exchanges_clocks:
             self._voter_clocks.receive(sender, messages)
-        return self._answer(self.replica.receive(sender, messages))
+        needs_turn = self.replica.receive(sender, messages)
+        if needs_turn and self._steps is not None:
+            self._follow_replay_check()
+        return self._answer(needs_turn)
 
     def _from_thread(self, callback: Callable[..., None], *arguments: Any) -> None:
         """Schedules a callback on the event loop. Any thread may call this."""
@@ -603,6 +622,11 @@ class ReplicaLoop:
         self.roster.meet(member)
         self.replica.peer_up(member.incarnation)
 
+    def on_link_up(self, node: NodeId) -> None:
+        """Called by the network when messages can be sent to a peer."""
+        if self.replica.machine.terms is not None:
+            self._feed(self.replica.policy.note_link_up, node)
+
     def on_peer_alive(self, node: NodeId) -> None:
         """Called by the network: a peer is alive, but too busy to send messages."""
         self._feed(self.replica.node.peer_alive, node)
@@ -668,6 +692,7 @@ class ReplicaLoop:
         for watcher in self.install_watchers:
             watcher(begins)
         if not begins:
+            self._has_other_results = False
             for applied in self.applied_watchers:
                 applied()
             self.roster.update_network()

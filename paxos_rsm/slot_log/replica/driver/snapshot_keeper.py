@@ -483,6 +483,12 @@ class SnapshotKeeper:
             self.installing = True
             self._host.installing(True)
 
+    def cancel_installing(self) -> None:
+        """Puts the untouched state back into service. No fetch may be running."""
+        self.installing = False
+        self._host.installing(False)
+        self._replica.answer_from_snapshot()
+
 
 def newest_valid_snapshot(store: SnapshotStore, at_least: Slot) -> SnapshotMeta | None:
     """Returns the newest valid snapshot of slot ``at_least`` or later. Reads it completely. Sets damaged ones aside."""

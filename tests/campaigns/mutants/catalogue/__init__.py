@@ -52,6 +52,7 @@ from tests.campaigns.mutants.catalogue.raw_code import RAW_CODE
 from tests.campaigns.mutants.catalogue.read_ways import READ_WAYS
 from tests.campaigns.mutants.catalogue.reads import READS
 from tests.campaigns.mutants.catalogue.regressions import REGRESSIONS
+from tests.campaigns.mutants.catalogue.replays import REPLAYS
 from tests.campaigns.mutants.catalogue.runners import RUNNERS
 from tests.campaigns.mutants.catalogue.services import SERVICES
 from tests.campaigns.mutants.catalogue.sessions import SESSIONS
@@ -81,6 +82,7 @@ MUTANTS = (
     *SNAPSHOTS,
     *STATES,
     *DIFFERENCES,
+    *REPLAYS,
     *UNDOS,
     *TASKS,
     *JUMPS,
