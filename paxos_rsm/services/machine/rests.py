@@ -23,10 +23,9 @@ class Rest:
     outcomes: dict[int, bool] = field(default_factory=dict)
     """By the hash of a recent request: True if it has succeeded, and False if it has caused an undo."""
 
-    def note_outcome(self, request: bytes, *, is_success: bool) -> None:
-        key = hash(request)
-        self.outcomes.pop(key, None)
-        self.outcomes[key] = is_success
+    def note_outcome(self, request_hash: int, *, is_success: bool) -> None:
+        self.outcomes.pop(request_hash, None)
+        self.outcomes[request_hash] = is_success
         if len(self.outcomes) > REQUESTS_MAX:
             self.outcomes = dict(list(self.outcomes.items())[REQUESTS_MAX // 2 :])
 
@@ -34,20 +33,24 @@ class Rest:
 class Rests:
     def __init__(self) -> None:
         self.by_path: dict[str, Rest] = {}
-        """Has only the methods that have needed an undo."""
         self.end_at = 0.0
         """The time from which no method owes a rest."""
+
+    def of(self, path: str) -> Rest:
+        if path not in self.by_path:
+            self.by_path[path] = Rest()
+        return self.by_path[path]
 
     def add(self, path: str, began_at: float, ended_at: float) -> None:
         """Counts an undo."""
         owed_s = self.owed_s(path, began_at)
-        rest = self.by_path.setdefault(path, Rest())
+        rest = self.of(path)
         rest.latest_s = REST_UNDOS * (ended_at - began_at)
         rest.ends_at = ended_at + owed_s + rest.latest_s
         self.end_at = max(self.end_at, rest.ends_at)
 
     def note_cause(self, path: str, request: bytes) -> None:
-        self.by_path.setdefault(path, Rest()).note_outcome(request, is_success=False)
+        self.of(path).note_outcome(hash(request), is_success=False)
 
     def owed_s(self, path: str, now: float) -> float:
         rest = self.by_path.get(path)

@@ -34,6 +34,7 @@ class PortCommand(RestingCall):
         self._port = port
         self._call = call
         self.path, self.connection = call.path, id(call.connection)
+        self.request_hash = hash(call.request)
         self._command = command
         self._has_key = has_key
         port.free_command_bytes -= len(command)
@@ -79,7 +80,7 @@ class PortCommand(RestingCall):
         """Sends the result to the caller as soon as there is memory for it."""
         call = self._call
         self._port.client.forget(self)
-        self._port.resting.note_result(self, self._command, result)
+        self._port.resting.note_result(self, result)
         if not self._port.reserve_for_result(call, result, partial(self.set_result, result)):
             return
         try:

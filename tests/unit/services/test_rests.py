@@ -26,18 +26,19 @@ class Port:
         self.local.clock = lambda: self.now
         self.resting = RestingMethods(self.member.machine)
 
-    def call(self, connection, path=DO):
+    def call(self, connection, case=NEW, path=DO):
         call = RestingCall()
         call.path, call.connection = path, connection
+        call.request_hash = hash(decode_call(command_of(case)).request)
         return call
 
     def fail(self, connection):
         self.local.rests.note_cause(DO, decode_call(command_of(FAILING)).request)
         self.local.rests.add(DO, self.now - 1, self.now)
-        self.resting.note_result(self.call(connection), command_of(FAILING), failure(StatusCode.ABORTED, ""))
+        self.resting.note_result(self.call(connection, FAILING), failure(StatusCode.ABORTED, ""))
 
-    def ready(self, unsent):
-        return [call.connection for call, _ in self.resting.ready(OrderedDict(unsent))]
+    def ready(self, calls):
+        return [call.connection for call, _ in self.resting.ready(OrderedDict.fromkeys(calls, b""))]
 
 
 @pytest.fixture
@@ -49,7 +50,7 @@ def port(tmp_path):
 
 def test_the_connection_that_has_caused_an_undo_waits_four_times_as_long(port):
     port.fail("bad")
-    unsent = {port.call(each): command_of(NEW) for each in ("bad", "good")}
+    unsent = [port.call("bad"), port.call("good")]
     assert port.ready(unsent) == ["good"]
     port.now += 4
     assert port.ready(unsent) == ["bad", "good"]
@@ -58,17 +59,16 @@ def test_the_connection_that_has_caused_an_undo_waits_four_times_as_long(port):
 def test_new_connections_do_not_escape_the_rest_and_other_methods_never_wait(port):
     for connection in range(4):
         port.fail(connection)
-    assert port.ready({port.call("new"): command_of(NEW), port.call("other", "/Other"): b""}) == ["other"]
+    assert port.ready([port.call("new"), port.call("other", path="/Other")]) == ["other"]
 
 
 def test_no_call_waits_long_enough_to_expire_a_timeout(port):
     port.member.do(TIMEOUT)
+    port.resting.note_result(port.call("worker", VALID), success(b""))
     for connection in range(10):
         port.fail(connection)
-    port.resting.note_result(port.call("worker"), command_of(VALID), success(b""))
-    cases = {"stranger": FAILING, "new": NEW, "worker": VALID}
-    unsent = {port.call(connection): command_of(case) for connection, case in cases.items()}
-    assert port.ready(unsent) == []
+    unsent = [port.call("stranger", FAILING), port.call("new"), port.call("worker", VALID)]
+    assert port.ready(unsent) == ["worker"]
     port.now += 5
     assert port.ready(unsent) == ["worker", "new", "stranger"]
 
