@@ -24,12 +24,14 @@ checks must never learn to see more within a format**, and the order of sets mus
 The rest of the package uses only the names below.
 """
 
+from paxos_rsm.services.write_checks.callees import CHECKED_CODES
 from paxos_rsm.services.write_checks.compiling import CheckedProgram, checked_program
 from paxos_rsm.services.write_checks.hooks import hide_checks, note_write, passes_through_cache
 from paxos_rsm.services.write_checks.loose_values import LOOSE, stored_loose_value
 from paxos_rsm.services.write_checks.watches import CommandWatch, QueryWatch
 
 __all__ = [
+    "CHECKED_CODES",
     "LOOSE",
     "CheckedProgram",
     "CommandWatch",
