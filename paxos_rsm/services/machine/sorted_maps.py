@@ -68,7 +68,7 @@ def _sort_output(cls: type, name: str) -> None:
     setattr(cls, name, sorted_serialize)
 
 
-def _subclasses_of(base: type) -> Iterator[type]:
+def _subclasses_of(base: Any) -> Iterator[type]:
     for cls in base.__subclasses__():
         yield cls
         yield from _subclasses_of(cls)

@@ -3,6 +3,7 @@
 # ruff: noqa: RUF012
 
 import itertools
+import json
 import threading
 import time
 import warnings
@@ -116,7 +117,7 @@ class Depot(Base):
 
     @scheduled
     def list_set(self, numbers: set[int]):
-        self.seen = [str(each) for each in numbers]
+        self.seen = [json.dumps(numbers, default=list)]
 
 
 def started(text, service=Depot, **options):

@@ -27,6 +27,10 @@ class Record:
     labels: set[str]
 
 
+def by_kind(names):
+    return {"labels": set(names)}
+
+
 def count_in_a_loop(labels):
     return sum(json.dumps(sorted(labels)).count(each) for each in chain.from_iterable([labels]))
 
@@ -36,8 +40,8 @@ UNSORTED = {
     "a list field": lambda names: Listing(labels=set(names)).labels,
     "json": lambda names: json.dumps({"labels": set(names)}, default=list),
     "the text of a record": lambda names: f"{Record(set(names))}",
-    "the text of a dict": lambda names: str({"labels": set(names)}),
-    "map": lambda names: list(map(list, [set(names)])),
+    "the text of a dict": lambda names: str(by_kind(names)),
+    "map": lambda names: list(map(list, list(by_kind(names).values()))),
 }
 SORTED = {
     "a list": lambda names: list(set(names)),
