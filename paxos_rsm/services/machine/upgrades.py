@@ -246,10 +246,14 @@ class Upgrades(LoggedTerms):
         self.terms = terms
         self._set_standing(standing)
         self._check_code(machine, terms)
-        if is_first and first_state and first_state != self._first_state(machine):
+        if is_first:
+            self.begin_with(machine, first_state)
+
+    def begin_with(self, machine: UsersService, first_state: bytes) -> None:
+        if first_state and first_state != self.first_state(machine):
             machine.load(first_state)
 
-    def _first_state(self, machine: UsersService) -> bytes:
+    def first_state(self, machine: UsersService) -> bytes:
         """Returns the dump for the first terms, because each member may have drawn or read other initial values.
 
         Empty if they cannot carry it.
@@ -293,7 +297,7 @@ class Upgrades(LoggedTerms):
             terms = terms_of(machine, self._schema, name, self._codec.shape, earlier=self.terms)
             form = terms.encoded
             if self.terms is None and name.format > THIRD_FORMAT:
-                form += ServiceTerms(first_state=self._first_state(machine)).SerializeToString()
+                form += ServiceTerms(first_state=self.first_state(machine)).SerializeToString()
             return [NewForm(VERSION, lowest, form)]
         if self.serving is not None and machine.cluster_version < lowest == self.version:
             # Raises the cluster's version. The terms do not count again, but a leader logs any form at once.

@@ -10,7 +10,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.services.machine.service_machine import ServiceMachine, declared_codec_of
+from paxos_rsm.services.machine.service_machine import ServiceMachine, declared_codec_of, upgrades_of
 from paxos_rsm.testing.service_output import warn_of_unserved
 from paxos_rsm.testing.simulating import arguments
 from paxos_rsm.testing.simulating.drawn_requests import example_calls
@@ -42,6 +42,8 @@ class SimulationPlan:
     """The user's class or function. Call :meth:`new_machine` instead."""
     kind: SubjectKind
     has_declared_state: bool
+    first_state: bytes
+    """The dump with which every instance of a service begins, as in a cluster. Empty if each keeps its own."""
     workload: Any
     """The user's workload. If there is none, this is ``machine``, whose methods are called with drawn arguments."""
     new_workload: Callable[[], Any]
@@ -62,11 +64,11 @@ class SimulationPlan:
         return name_of(self.machine)
 
     def new_machine(self) -> StateMachine:
-        return _create(self.machine, allow_exceptions=self.allow_exceptions)
+        return _create(self.machine, self.first_state, allow_exceptions=self.allow_exceptions)
 
     def new_machine_or_refuse(self) -> StateMachine:
         """Like :meth:`new_machine`, but an exception of the user's code becomes a ConfigError."""
-        return _create_or_refuse(self.machine, allow_exceptions=self.allow_exceptions)
+        return _create_or_refuse(self.machine, self.first_state, allow_exceptions=self.allow_exceptions)
 
     def new_subject(self) -> Subject:
         """Returns the machine and a new workload, for one run of one seed."""
@@ -100,10 +102,12 @@ def make_plan(
     new_workload = maker_of(workload, calls)
 
     # 3. The machine. A function may create it, so only an instance shows its kind.
-    first = _create_or_refuse(machine, allow_exceptions=False)
+    first = _create_or_refuse(machine, b"", allow_exceptions=False)
     kind = _kind_of(first)
+    first_state = b""
     if isinstance(first, ServiceMachine):
         warn_of_unserved(first)
+        first_state = upgrades_of(first).first_state(first)
 
     # 4. Other processes. Replicated objects need none, because their commands need not be deterministic.
     base_job = None
@@ -114,12 +118,14 @@ def make_plan(
             events=valid_events,
             changes=valid_changes,
             examples=calls,
+            first_state=first_state,
         )
 
     return SimulationPlan(
         machine=machine,
         kind=kind,
         has_declared_state=declared_codec_of(first) is not None,
+        first_state=first_state,
         workload=workload,
         new_workload=new_workload,
         examples=calls,
@@ -147,18 +153,21 @@ def _kind_of(machine: StateMachine) -> SubjectKind:
     return SubjectKind.RAW_MACHINE
 
 
-def _create(factory: Callable[[], Any], *, allow_exceptions: bool) -> StateMachine:
+def _create(factory: Callable[[], Any], first_state: bytes, *, allow_exceptions: bool) -> StateMachine:
     machine: StateMachine = as_machine(factory())
     if isinstance(machine, ServiceMachine):
+        upgrades_of(machine).begin_with(machine, first_state)
         watch_service(machine)
         if not allow_exceptions:
             make_strict(machine)
     return machine
 
 
-def _create_or_refuse(factory: Callable[[], Any], *, allow_exceptions: bool) -> StateMachine:
+def _create_or_refuse(
+    factory: Callable[[], Any], first_state: bytes, *, allow_exceptions: bool
+) -> StateMachine:
     try:
-        return _create(factory, allow_exceptions=allow_exceptions)
+        return _create(factory, first_state, allow_exceptions=allow_exceptions)
     except Exception as error:
         raise ConfigError(
             f"{name_of(factory)}() raised {type(error).__name__}: {error}; a machine is made without arguments"

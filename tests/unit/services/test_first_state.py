@@ -9,7 +9,7 @@ from paxos_rsm.grpcio import ServiceMachine
 from paxos_rsm.machines.internal import TERMS_FORMAT_2
 from paxos_rsm.machines.upgrade import THIRD_FORMAT
 from paxos_rsm.services.machine.upgrades import FIRST_STATE_BYTES_MAX
-from paxos_rsm.testing import ServiceTester
+from paxos_rsm.testing import ServiceTester, simulate
 from paxos_rsm.v1.servicer_pb2 import ServiceTerms
 from tests.stage import simulated, until
 from tests.support.rollouts import running
@@ -62,6 +62,11 @@ def test_the_tester_accepts_a_drawn_key_unless_the_state_is_too_large():
     assert stubs.TillStub(ServiceTester(Signing).channel()).Add(Entry(cents=1)).cents == 1
     with pytest.raises(AssertionError, match=r"self\.key"):
         ServiceTester(lambda: Signing(FIRST_STATE_BYTES_MAX))
+
+
+@pytest.mark.slow
+def test_simulate_accepts_a_drawn_key():
+    assert simulate(Signing, seeds=1, events=200, hash_seeds=[1]).counts["commands"] > 0
 
 
 def test_the_tester_still_compares_what_each_instance_has_made_of_a_dump():

@@ -45,6 +45,7 @@ class Replay:
     whole_seeds: Sequence[int] = ()
     """The seeds to repeat from the start, including the workload's draws."""
     examples: Sequence[str] = ()
+    first_state: bytes = b""
     dump_after: int = 0
     """Asks for the dump after this many commands of the first list in ``executed``. 0 asks for none."""
 
@@ -57,6 +58,7 @@ class Replay:
             "changes": dict(self.changes),
             "whole": list(self.whole_seeds),
             "examples": list(self.examples),
+            "first_state": self.first_state.hex(),
             "dump_after": self.dump_after,
             "executed": [commands_to_json(each.commands) for each in self.executed],
         }

@@ -15,7 +15,7 @@ from typing import Any
 
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
-from paxos_rsm.services.machine.service_machine import ServiceMachine
+from paxos_rsm.services.machine.service_machine import ServiceMachine, upgrades_of
 from paxos_rsm.testing.engine.another_day import another_day
 from paxos_rsm.testing.simulating.hash_seeds.answers import answers_of, dump_after
 from paxos_rsm.testing.simulating.hash_seeds.job import (
@@ -56,6 +56,7 @@ def _run_job(job: Mapping[str, Any]) -> ReplayReply:
     def make() -> StateMachine:
         machine: StateMachine = as_machine(factory())
         if isinstance(machine, ServiceMachine):
+            upgrades_of(machine).begin_with(machine, bytes.fromhex(job["first_state"]))
             watch_service(machine)  # as in the first process, or the commands after an undo would differ
         return machine
 
