@@ -1,10 +1,11 @@
 """Remembers the code that a function had before a service compiled it again. Whatever reads bytecode needs that."""
 
 from types import CodeType, FunctionType
-from weakref import WeakKeyDictionary
 
-PLAIN_CODES: WeakKeyDictionary[FunctionType, CodeType] = WeakKeyDictionary()
+PLAIN_CODES: dict[CodeType, CodeType] = {}
+"""By the code that replaces each."""
 
 
 def plain_code(function: FunctionType) -> CodeType:
-    return PLAIN_CODES.get(function, function.__code__)
+    code = function.__code__
+    return PLAIN_CODES.get(code, code) if PLAIN_CODES else code

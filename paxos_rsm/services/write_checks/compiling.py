@@ -45,8 +45,6 @@ _HOOK_MODULES = {
 _OPAQUE = (ModuleType, FrameType, CodeType, GeneratorType, BaseException, logging.Logger, threading.Thread)
 """What these refer to depends on the host or the moment."""
 _compiled: dict[tuple[str, bytes, frozenset[str]], dict[CodeType, CodeType]] = {}
-_plain_by_id: dict[int, CodeType] = {}
-"""By the ID of its checked code."""
 _lock = threading.RLock()
 _field_names: set[str] = set()
 """The repeated fields of all services in this process, which may share modules."""
@@ -131,10 +129,9 @@ class CheckedProgram:
             return {}
 
     def _replace_code(self, function: FunctionType, codes: Mapping[CodeType, CodeType]) -> None:
-        plain = _plain_by_id.get(id(function.__code__), function.__code__)  # checked code may have made it
+        plain = plain_code(function)
         checked = codes.get(plain)  # code objects compare by their content
         if checked is not None:
-            PLAIN_CODES[function] = plain
             function.__code__ = checked
         elif not _may_be_instrumented(function):
             self._problem = self._problem or STALE.format(f"{plain.co_qualname} in {plain.co_filename}")
@@ -228,7 +225,7 @@ def _compile(
     for place, codes in _codes_by_place(plain).items():
         if len(codes) == len(checked_codes[place]):  # lambdas may share a line
             pairs.update(zip(codes, checked_codes[place], strict=True))
-    _plain_by_id.update({id(new): old for old, new in pairs.items()})
+    PLAIN_CODES.update({new: old for old, new in pairs.items()})
     return pairs
 
 

@@ -84,9 +84,11 @@ def test_a_wrong_response_is_logged_like_an_exception(caplog):
     assert "remain" in caplog.text
 
 
-@pytest.mark.parametrize("error", [MemoryError, FileNotFoundError, RecursionError, ImportError])
+@pytest.mark.parametrize(
+    "error", [MemoryError(), OSError(2, "no such file"), RecursionError(), ImportError()]
+)
 def test_an_error_that_may_be_local_escapes(error):
-    with pytest.raises(error):
+    with pytest.raises(type(error)):
         add(noticed(Till(raising(error))))
 
 
@@ -122,8 +124,8 @@ def test_the_log_and_the_snapshot_of_a_raw_machine_are_refused():
 
 
 def test_a_later_format_is_refused():
-    with pytest.raises(MachineFailed, match="format 4"):
-        Till().time_out([NewForm(VERSION, 1, servicer_pb2.ServiceTerms(format=4).SerializeToString())], AT)
+    with pytest.raises(MachineFailed, match="format 5"):
+        Till().time_out([NewForm(VERSION, 1, servicer_pb2.ServiceTerms(format=5).SerializeToString())], AT)
 
 
 def test_a_key_belongs_to_one_request_of_one_method_and_survives_a_snapshot():

@@ -185,21 +185,21 @@ def test_a_cluster_of_format_1_gets_the_newest_format_as_soon_as_all_members_are
     assert not any(isinstance(each, NewForm) for each in notice_of(upgraded, lowest=0))
     upgraded.time_out(notice_of(echo(), lowest=0), AT)  # of a member that has not applied any terms
     assert terms_of(upgraded) == (1, 1)
-    assert terms_of(noticed(upgraded)) == (1, 3)
+    assert terms_of(noticed(upgraded)) == (1, 4)
     assert not any(isinstance(each, NewForm) for each in notice_of(upgraded))
 
 
 def test_a_new_version_has_the_format_that_its_notice_offers():
     second = noticed(restored(echo(PROTO, 2), noticed(echo(), knows_format_2=False)), knows_format_2=False)
     assert terms_of(second) == (2, 1)
-    assert terms_of(noticed(restored(echo(PROTO, 3), second))) == (3, 3)
+    assert terms_of(noticed(restored(echo(PROTO, 3), second))) == (3, 4)
 
 
 def test_the_format_never_decreases():
     newer = restored(echo(PROTO, 2), noticed(echo()))
     newer.time_out(notice_of(echo(PROTO, 2), knows_format_2=False), AT)
-    assert terms_of(newer) == (1, 3)
-    assert terms_of(noticed(newer)) == (2, 3)
+    assert terms_of(newer) == (1, 4)
+    assert terms_of(noticed(newer)) == (2, 4)
 
 
 def test_the_bytes_of_a_normalized_map():
