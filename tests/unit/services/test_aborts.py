@@ -149,6 +149,17 @@ def test_a_cache_does_not_carry_pythons_order_into_format_4(tmp_path):
     assert member.do(0) == "[1, 8, 16]"
 
 
+@pytest.mark.parametrize(
+    "more",
+    [
+        "undo_exceptions = False\nlater = None",
+        "later = None\ndef dump(self): return b''\ndef load(self, _): pass",
+    ],
+)
+def test_a_service_without_the_undo_sees_sorted_sets_too(tmp_path, more):
+    assert IdiomMember(service_of(tmp_path, ["return list({8, 1, 16})"], more)).do(0) == "[1, 8, 16]"
+
+
 def test_objects_that_hash_by_address_may_refer_to_each_other(tmp_path):
     body = "@dataclass(eq=False)\nclass Node:\n    peer: object\nnode = Node(None); node.peer = node\n"
     assert IdiomMember(service_of(tmp_path, [body + "return len([*{node, Node(node)}])"])).do(0) == "2"
