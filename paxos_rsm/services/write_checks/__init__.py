@@ -9,7 +9,7 @@ before each assignment, deletion and call, and looks at the actual object. It on
     rewriting     puts the hooks of the next three modules into a function
     origins       tells from the source where an object comes from
 
-    hooks         the write checks. They report to a ``watches.Watch``
+    hooks         the write checks. They report to a ``watches.WriteWatch``
     sorted_sets   gives each set an order that follows from its members
     loose_values  fails a step that has stored a field of a message
 

@@ -18,7 +18,7 @@ from paxos_rsm.services.write_checks import callees
 from paxos_rsm.services.write_checks.callees import CHECKED_CODES
 from paxos_rsm.services.write_checks.search import is_field
 from paxos_rsm.services.write_checks.sorted_sets import OrderedMethod
-from paxos_rsm.services.write_checks.watches import LOCAL, Site, Watch, commands, readers, watches
+from paxos_rsm.services.write_checks.watches import LOCAL, Site, WriteWatch, commands, readers, watches
 
 __all__ = ["commands", "readers", "watches"]  # the user's code reads them here
 __tracebackhide__ = True  # pytest: show only the user's lines
@@ -217,7 +217,7 @@ def _checked_call(callee: Any, site: Site, unstored: ArgumentKeys, /, *arguments
 
 
 def _check_call(
-    watch: Watch,
+    watch: WriteWatch,
     callee: Any,
     site: Site,
     unstored: ArgumentKeys,

@@ -50,10 +50,12 @@ Origin: TypeAlias = Made | tuple[str, ...] | None
 """A tuple has the attributes that lead from ``self`` to the object. None: unknown."""
 
 
-class Origins:
+class ValueOrigins:
     """The names of one function. A name counts as made only if all its values do."""
 
-    def __init__(self, function: FunctionNode, module: Mapping[str, Any], outer: "Origins | None") -> None:
+    def __init__(
+        self, function: FunctionNode, module: Mapping[str, Any], outer: "ValueOrigins | None"
+    ) -> None:
         self._module = module
         self._outer = outer
         self._values = _values_by_name(function)

@@ -25,7 +25,7 @@ from paxos_rsm.services.write_checks.origins import (
     INITIALIZERS,
     FunctionNode,
     Made,
-    Origins,
+    ValueOrigins,
     is_message_class,
 )
 
@@ -73,8 +73,8 @@ def rewrite_module(
 ) -> None:
     """Changes the tree in place. ``field_names`` are those of the repeated fields in the service's messages."""
 
-    def rewrite_below(node: ast.AST, outer: Origins | None) -> None:
-        origins = Origins(node, module, outer) if isinstance(node, FUNCTIONS) else outer
+    def rewrite_below(node: ast.AST, outer: ValueOrigins | None) -> None:
+        origins = ValueOrigins(node, module, outer) if isinstance(node, FUNCTIONS) else outer
         for child in ast.iter_child_nodes(node):
             rewrite_below(child, origins)
         if isinstance(node, FUNCTIONS) and origins is not None:
@@ -86,7 +86,7 @@ def rewrite_module(
 class _FunctionRewriter:
     """Gives one function a new body. It copies the nodes, because it needs the original ones again."""
 
-    def __init__(self, origins: Origins, file_name: str, field_names: Collection[str]) -> None:
+    def __init__(self, origins: ValueOrigins, file_name: str, field_names: Collection[str]) -> None:
         self._origins = origins
         self._file_name = file_name
         self._field_names = field_names

@@ -28,10 +28,10 @@ Site: TypeAlias = tuple[str, int, int, tuple[str, ...]]
 VIEWS = (MutableMapping, MutableSequence, MutableSet)
 """A library's container, such as a ChainMap, may pass its writes on to a stored one."""
 
-commands: set["Watch"] = set()
-watches: set["Watch"] = set()
+commands: set["WriteWatch"] = set()
+watches: set["WriteWatch"] = set()
 """The active watches of all threads: those of commands, and all. While these are empty, no hook is called."""
-readers: set["Watch"] = set()
+readers: set["WriteWatch"] = set()
 """Those that also check reads."""
 _COUNTS = frozenset({int, float, str})
 MADE_MAX = 10_000
@@ -39,7 +39,7 @@ MADE_MAX = 10_000
 
 
 class _Local(threading.local):
-    watch: "Watch | None" = None
+    watch: "WriteWatch | None" = None
 
 
 LOCAL = _Local()
@@ -49,7 +49,7 @@ def _members_of(cls: type, kind: Any) -> set[str]:
     return {name for name, member in class_attributes(cls).items() if isinstance(member, kind)}
 
 
-class Watch:
+class WriteWatch:
     """Knows which objects may belong to the state of one service. It refers to the service only while it is active."""
 
     def __init__(self, declaration: StateDeclaration) -> None:
@@ -113,7 +113,7 @@ class Watch:
         """Precedes a read that adds a key."""
 
 
-class CommandWatch(Watch):
+class CommandWatch(WriteWatch):
     """Learns whether a command may have written. It usually stops at the first write."""
 
     def __init__(self, declaration: StateDeclaration) -> None:
@@ -188,7 +188,7 @@ class QueryWrites(Exception):
     """Ends a query just before it changes a stored value."""
 
 
-class QueryWatch(Watch):
+class QueryWatch(WriteWatch):
     """Refuses a query's certain writes to the state. Everything here is local to the member.
 
     Only a search tells whether an object that the query has not made itself is stored, such as a library's result. So
@@ -201,7 +201,7 @@ class QueryWatch(Watch):
         self.refused: str | None = None
         """The attribute that the latest query has tried to change."""
         self._path = ""
-        self._outer: Watch | None = None
+        self._outer: WriteWatch | None = None
         self._trusted: set[tuple[str, Site]] = set()
         self._new_keys: list[tuple[Any, object]] = []
         self._properties = {
