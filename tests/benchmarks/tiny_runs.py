@@ -31,6 +31,7 @@ TINY_RUNS = {
     "service_doors": TinyRun("--rounds 1 --seconds 0.1", r"queries, blocking front \| \d"),
     "service_http": TinyRun("--rounds 1 --seconds 0.1", r"ranges, sequential, \S+ \| \d", "h2load"),
     "service_load": TinyRun("--scale 0.002 --seconds 0.2", r"heartbeat gap, ms \| elections \|\n.*\n.*\d"),
+    "service_steps": TinyRun("--beside . --records 10 --rounds 1", r"after a change \| \d.* \| \d"),
     "service_streams": TinyRun(
         "--rounds 1 --seconds 0.1 --responses 10 --watches 2", r"2 watching, ServiceChannel \| \d"
     ),

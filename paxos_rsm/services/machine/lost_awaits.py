@@ -3,7 +3,9 @@
 Tasks and methods with ``@not_replicated`` may use ``asyncio.run``, and so may the helpers that only they use.
 """
 
+import dis
 from collections.abc import Collection, Iterable, Mapping
+from itertools import pairwise
 from types import CodeType
 
 from paxos_rsm.services.messages.schema import ServiceSchema
@@ -13,6 +15,7 @@ from paxos_rsm.util.plain_code import plain_code
 from paxos_rsm.util.wrapped import functions_in, wraps_coroutine
 
 HOOKS = ("dump", "load", "next_deadline_ms", "on_deadline")
+ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
 
 def lost_await(cls: type, machine_class: type, schema: ServiceSchema) -> tuple[str, str] | None:
@@ -53,4 +56,21 @@ def _names_in(attribute: object) -> set[str]:
 def _names_in_code(code: CodeType) -> set[str]:
     """Includes its lambdas, comprehensions and inner functions."""
     inner = [_names_in_code(each) for each in code.co_consts if isinstance(each, CodeType)]
-    return set(code.co_names).union(*inner)
+    names = set()
+    instructions = (each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG")
+    for owner, load in pairwise(instructions):
+        if load.opname == "LOAD_SUPER_ATTR" or (load.opname in ATTRIBUTE_LOADS and _may_load_service(owner)):
+            names.add(load.argval)
+    return names.union(*inner)
+
+
+def _may_load_service(instruction: dis.Instruction) -> bool:
+    """True for ``self``, a class, and the result of a call such as ``super()``. So ``request.send`` is no method."""
+    name = (
+        instruction.argval[-1]
+        if type(instruction.argval) is tuple and instruction.argval
+        else instruction.argval
+    )
+    if instruction.opname == "LOAD_GLOBAL":
+        return str(name)[0].isupper()
+    return instruction.opname == "CALL" or name in ("self", "cls")

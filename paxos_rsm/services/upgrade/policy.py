@@ -81,7 +81,7 @@ class ServicePolicy(RawPolicy):
             raise InvariantViolation(
                 "the replica of a service has no data directory. This is a bug in paxos_rsm"
             )
-        self._replay = ReplayCheck(parts, terms.results, parts.open_results())
+        self._replay = ReplayCheck(parts, terms.results, parts.open_results(), had_file=terms.has_had_results)
         self._converting: dict[NodeId, MemberCode] = {}
         """The new peers that are too busy to keep their connections."""
         self._new_peers: dict[NodeId, MemberCode] = {}
@@ -108,6 +108,10 @@ class ServicePolicy(RawPolicy):
         if self._blockage is not None or self._replay.is_blocked:
             return ServicePhase.BLOCKED
         return self._terms.standing.phase
+
+    @property
+    def may_take_snapshot(self) -> bool:
+        return not self._replay.is_unfinished
 
     @property
     def has_other_results(self) -> bool:

@@ -78,9 +78,13 @@ class ReplayCheck:
     - A binding record is in the file before any caller sees the results or the state of its slot.
     - A binding record is replaced only after the other members have been heard, or with the state.
     - During a conflict, the node waits for its state. So it neither applies, leads nor takes a snapshot.
+    - No snapshot replaces the earlier ones until the replay has passed every binding record.
     """
 
-    def __init__(self, parts: ReplicaParts, results: SlotResults, file: ResultsFile) -> None:
+    def __init__(
+        self, parts: ReplicaParts, results: SlotResults, file: ResultsFile, *, had_file: bool
+    ) -> None:
+        """``had_file``: an earlier process has kept that file here. Release 0.13.0 has not."""
         self._node = parts.node
         self._peers = parts.peers
         self._transfer = parts.transfer
@@ -89,7 +93,7 @@ class ReplayCheck:
         self._service = type(parts.machine.interfaces.original)
         self._results = results
         self._file = file
-        self._accepts_all = file.was_missing and self._node.max_slot > 0
+        self._accepts_all = file.was_missing and had_file and self._node.max_slot > 0
         """Whether the operator has deleted the file. A new member has no log yet."""
         self._base_slot = self._node.released_through
         """The slot of the snapshot from which this process has started."""
@@ -103,6 +107,14 @@ class ReplayCheck:
     @property
     def is_blocked(self) -> bool:
         return self._conflict is not None
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether a later slot may still show that the present state is wrong, although its results were right."""
+        if self._reads.has_caught_up:
+            return False
+        following = self._file.read(self._node.released_through + 1)
+        return following is not None and following.is_binding
 
     @property
     def _now_ms(self) -> int:

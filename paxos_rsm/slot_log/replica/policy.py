@@ -137,6 +137,11 @@ class Policy:
         """Whether this member is blocked because a replay has not repeated its results."""
         return False
 
+    @property
+    def may_take_snapshot(self) -> bool:
+        """False while the check of a replay may still find that the present state is wrong."""
+        return True
+
     def may_copy_from(self, peer: NodeId) -> bool:
         return True
 

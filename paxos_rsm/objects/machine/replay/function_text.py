@@ -32,7 +32,6 @@ from paxos_rsm.objects.methods import METHOD
 from paxos_rsm.objects.state.constants import static_attribute
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.source_code import with_inner
-from paxos_rsm.util.plain_code import plain_code
 
 Syntax: TypeAlias = list[ast.AST]
 Told: TypeAlias = Callable[[str, Any], str]
@@ -114,7 +113,7 @@ class FunctionTexts:
         if not isinstance(function, FunctionType):  # an object that can be called
             return "", type(function).__qualname__
         scope = _Scope(function, self._cls)
-        self.names.update(*(each.co_names for each in with_inner(plain_code(function))))
+        self.names.update(*(each.co_names for each in with_inner(function.__code__)))
 
         def told(name: str, found: Any) -> str:
             if found is scope.replicated:
@@ -126,7 +125,7 @@ class FunctionTexts:
 
         def read(told: Told) -> str:
             if node is None:
-                return reader.bytecode(plain_code(function), function.__doc__, told)
+                return reader.bytecode(function.__code__, function.__doc__, told)
             return "".join(reader.syntax(_bare(node), told))
 
         text = read(told)
@@ -234,7 +233,7 @@ class _Scope:
             ),
             None,
         )
-        code = plain_code(function)
+        code = function.__code__
         self.own = code.co_varnames[0] if self._owner is not None and code.co_argcount else ""
         """The name of ``self``."""
         written = [each for each in with_inner(code) if each.co_name not in ANNOTATING]

@@ -14,7 +14,6 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.objects.machine.replay.syntax import node_of
 from paxos_rsm.objects.state.source_code import with_inner
 from paxos_rsm.objects.state.stack import is_on_dedicated_stack
-from paxos_rsm.util.plain_code import plain_code
 
 CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
 """Exceptions that other servers do not get from the same call. The server must stop."""
@@ -151,12 +150,12 @@ def noticing(run: Callable[[Any, bytes], bytes], *, has_caches: bool) -> Callabl
 
 def sets_recursion_limit(function: FunctionType) -> bool:
     """Whether a function may give itself more room than commands have on other servers."""
-    return any("setrecursionlimit" in code.co_names for code in with_inner(plain_code(function)))
+    return any("setrecursionlimit" in code.co_names for code in with_inner(function.__code__))
 
 
 def catches_accidents(function: FunctionType) -> bool:
     """Whether a function may catch an accident, so that its caller would not notice it."""
-    codes = with_inner(plain_code(function))
+    codes = with_inner(function.__code__)
     names = {name for code in codes for name in code.co_names}
     if function.__name__ == "__exit__":
         return True
@@ -177,7 +176,7 @@ def catches_accidents(function: FunctionType) -> bool:
 
 def _has_handler(function: FunctionType) -> bool:
     """Whether compiled code has a ``try`` or ``with``. Generators and comprehensions have exception tables, too."""
-    return any(opmap["PUSH_EXC_INFO"] in code.co_code[::2] for code in with_inner(plain_code(function)))
+    return any(opmap["PUSH_EXC_INFO"] in code.co_code[::2] for code in with_inner(function.__code__))
 
 
 def _raises_again(handler: ast.ExceptHandler) -> bool:

@@ -32,7 +32,6 @@ from paxos_rsm.objects.old_encoding.old_call_encoding import old_method
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.source_code import with_inner
-from paxos_rsm.util.plain_code import plain_code
 
 INNER = ("__wrapped__", "__func__", "fget", "func")
 """The attributes in which decorators keep a function."""
@@ -103,7 +102,7 @@ class UsedCode:
             each = waiting.pop()
             more = list(self._parts(each))
             if self.is_written(each):
-                used = {name for code in with_inner(plain_code(each)) for name in code.co_names}
+                used = {name for code in with_inner(each.__code__) for name in code.co_names}
                 more += [each.__globals__.get(name) for name in sorted(used)]
                 names |= used
             elif isinstance(each, type) and self._is_own(each):
@@ -154,7 +153,7 @@ def _members(cls: type) -> list[tuple[str, Any]]:
 
 @cache
 def sets_attributes(used: UsedCode) -> bool:
-    codes = [code for each in filter(used.is_written, used.of_all) for code in with_inner(plain_code(each))]
+    codes = [code for each in filter(used.is_written, used.of_all) for code in with_inner(each.__code__)]
     return any(BY_HAND.intersection(code.co_names) for code in codes if not code.co_name.startswith("__"))
 
 
@@ -174,14 +173,14 @@ def _is_pure(memoized: Any, used: UsedCode) -> bool:
     if not isinstance(function, FunctionType) or function.__closure__:
         return False
     called = list(filter(used.is_written, used.of(function)))
-    names = {name for each in called for code in with_inner(plain_code(each)) for name in code.co_names}
+    names = {name for each in called for code in with_inner(each.__code__) for name in code.co_names}
     if any(map(catches_accidents, called)) or not names.isdisjoint(used.constants):
         return False
     try:
         parameters = signature(function).parameters.values()
     except NameError:  # in an annotation
         return False
-    is_recursive = any(function.__name__ in each.co_names for each in with_inner(plain_code(function)))
+    is_recursive = any(function.__name__ in each.co_names for each in with_inner(function.__code__))
     return not is_recursive and all(each.annotation in EXACT for each in parameters)
 
 

@@ -169,7 +169,11 @@ class SnapshotKeeper:
         """Takes a snapshot of the current state, or waits for the one that is being taken."""
         if self.taking:
             self._until_taken.append(done)
-        elif self.installing or self._replica.machine.applied_slot <= self._replica.transfer.newest:
+        elif (
+            self.installing
+            or self._replica.machine.applied_slot <= self._replica.transfer.newest
+            or not self._replica.policy.may_take_snapshot
+        ):
             done(None)
         else:
             self.taking = True

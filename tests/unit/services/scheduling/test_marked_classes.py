@@ -104,6 +104,10 @@ def test_a_decorator_below_the_mark_works():
     assert log.seen == ["a"]
 
 
+def test_a_field_may_have_the_name_of_a_coroutine():
+    assert service("async def text(self): ...; def read(self, request): return request.text")().seen == []
+
+
 def test_tasks_and_their_helpers_may_run_a_coroutine():
     cls = service(
         "async def load_page(self): ...; def fetch(self): __import__('asyncio').run(self.load_page());"

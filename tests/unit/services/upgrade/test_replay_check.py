@@ -1,6 +1,8 @@
 """A replay with other results, on real servers in simulated time."""
 
 import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -12,13 +14,15 @@ from paxos_rsm.grpcio import ServiceMachine, scheduled
 from paxos_rsm.machines.internal import TERMS_FORMAT_2
 from paxos_rsm.machines.upgrade import THIRD_FORMAT
 from paxos_rsm.paxos.messages import ResultRecords
+from paxos_rsm.server.bootstrap.code_file import read_record, write_record
 from paxos_rsm.server.bootstrap.forcing import Survivor
 from paxos_rsm.services.machine.service_machine import upgrades_of
 from paxos_rsm.services.upgrade import replay_check
 from paxos_rsm.slot_log.datadir.results_file import ResultRecord, Weight
+from paxos_rsm.slot_log.replica.snapshots import snapshot_policy
 from paxos_rsm.slot_log.transport.transport import Transport
-from tests.stage import simulated, until
-from tests.support.rollouts import call, running
+from tests.stage import simulated, staged_cluster, until
+from tests.support.rollouts import Members, call, running
 from tests.support.till import ADD, GET, Entry, Till, add, noticed, stubs
 
 pytestmark = [simulated, pytest.mark.slow]
@@ -250,3 +254,52 @@ async def test_a_member_without_a_source_exits_before_its_log_grows_too_large(mo
         assert await call(members[1], ADD, 1) == 7
         with pytest.raises(MachineFailed, match="other results"):
             await members[0].server.wait()
+
+
+class QuietShop(Shop):
+    """Only a remark shows what the earlier commands have added."""
+
+    def Add(self, request, context):
+        response = super().Add(request, context)
+        return response if request.cents == REMARK else Entry()
+
+
+@pytest.mark.parametrize("cause", ["a stop", "the policy"])
+async def test_no_snapshot_replaces_the_right_state_before_the_replay_is_checked(cause, monkeypatch):
+    async with staged_cluster(3, QuietShop) as staged, AsyncExitStack() as stack:
+        members = Members(staged, stack)
+        await execute(members, 0)
+        await asyncio.sleep(5)
+        await execute(members, 1, 1, 1)
+        await call(members[0], ADD, REMARK)
+        for index in range(3):
+            await members.kill(index)
+        with monkeypatch.context() as patch:
+            if cause == "the policy":
+                patch.setattr(snapshot_policy, "WORK_S", 0)
+                patch.setattr(snapshot_policy, "WORK_FACTOR", 0)
+            for index in range(3):
+                await members.start(index, partial(QuietShop, 10))
+                await asyncio.sleep(2)
+                await members[index].server.stop()
+        for index in range(3):
+            await members.start(index, QuietShop)
+        assert await balances(members) == [3, 3, 3]
+
+
+async def test_a_directory_of_a_release_without_the_file_accepts_nothing():
+    async with running(Shop) as members:
+        await execute(members, 1)
+        await members[2].server.stop()
+        files = members[2].host.files
+        files.delete(RESULTS)
+        write_record(files, "/data", replace(read_record(files, "/data"), has_results=False))
+        await execute(members, 1)
+        acknowledged = await call(members[0], GET)
+        await members.kill(0)
+        await members.kill(1)
+        for index in range(3):
+            await members.start(index, partial(Shop, 10))
+        assert await balances(members) == [None] * 3
+        await members.deploy(0, Shop)
+        assert await balances(members) == [acknowledged] * 3
