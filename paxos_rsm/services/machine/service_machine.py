@@ -31,7 +31,8 @@ from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages.calls import essence_of
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.state.codec import DeclaredCodec, HandWrittenCodec, StateCodec
-from paxos_rsm.services.state.declared.declaration import declaration_of
+from paxos_rsm.services.state.declared.declaration import declaration_of, has_own_dump
+from paxos_rsm.services.state.declared.versions import derive_code_version
 from paxos_rsm.services.write_checks import CheckedProgram, checked_program
 from paxos_rsm.util.protobuf import sort_maps_in_any
 from paxos_rsm.util.running import run_as, run_under
@@ -131,10 +132,11 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     """Modules and packages that may differ between members, such as settings. No command may depend on them."""
     state_classes: Collection[type]
     """Classes in the state that no annotation names, such as subclasses. The lists of all base classes count."""
-    migrations: Mapping[int, Callable[[Any], dict[str, Any]]]
-    """By ``code_version``, the function that converts a state from before that version.
+    migrations: Mapping[int, Callable[[Any], dict[str, Any]] | Mapping[str, str | None]]
+    """By version, how to convert a state from before that version. The highest one raises ``code_version``.
 
-    It gets a dict of the attributes, and returns one. No version may exceed :attr:`code_version`.
+    A dict such as ``{"Job.command": "script", "self.limit": None}`` renames or drops fields. A function gets a dict of
+    the attributes, and returns one.
     """
 
     # Two underscores keep this name apart from those of the user's subclass. A released `dump` may enumerate the
@@ -145,6 +147,8 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
+        if not has_own_dump(cls, ServiceMachine):
+            derive_code_version(cls)
         wrap_hooks(cls, ServiceMachine)
 
     def __new__(cls, *_arguments: Any, **_options: Any) -> Self:  # few servicers call super().__init__()

@@ -137,7 +137,8 @@ class Snapshots:
             converted = self._run_conversion(machine, conversion)
             return converted
 
-        self._codec.load(machine, dump, self._version_of_dump(machine), run)
+        is_compared = self._upgrades.are_too_old and self._upgrades.has_peers()
+        self._codec.load(machine, dump, self._version_of_dump(machine), run, is_compared)
         if converted is dump:
             self._steps.begin_after_load(dump)  # so the first command need not wait for a dump
         elif self._upgrades.are_too_old:

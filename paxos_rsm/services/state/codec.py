@@ -43,8 +43,13 @@ class StateCodec(ABC):
         """Returns the present state, and changes nothing. It may run in a forked child."""
 
     @abstractmethod
-    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
-        """Replaces the state with a dump that was made under ``version``, which may be an older one."""
+    def load(
+        self, service: HasState, dump: bytes, version: int, run: RunConversion, is_compared: bool = False
+    ) -> None:
+        """Replaces the state with a dump that was made under ``version``, which may be an older one.
+
+        ``is_compared`` says that other members check the result of a conversion.
+        """
 
     @abstractmethod
     def has_shape(self, logged_shape: bytes) -> bool:
@@ -67,7 +72,9 @@ class HandWrittenCodec(StateCodec):
     def dump(self, service: HasState) -> bytes:
         return checked_dump(service.dump())
 
-    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
+    def load(
+        self, service: HasState, dump: bytes, version: int, run: RunConversion, is_compared: bool = False
+    ) -> None:
         service.load(dump)
 
     def has_shape(self, logged_shape: bytes) -> bool:
@@ -98,8 +105,10 @@ class DeclaredCodec(StateCodec):
     def dump(self, service: HasState) -> bytes:
         return dump_state(self.declaration, service, self.is_strict)
 
-    def load(self, service: HasState, dump: bytes, version: int, run: RunConversion) -> None:
-        load_state(self.declaration, service, dump, version, run)
+    def load(
+        self, service: HasState, dump: bytes, version: int, run: RunConversion, is_compared: bool = False
+    ) -> None:
+        load_state(self.declaration, service, dump, version, run, is_compared)
 
     def has_shape(self, logged_shape: bytes) -> bool:
         return has_logged_shape(self.declaration, logged_shape)

@@ -11,7 +11,7 @@ from paxos_rsm.services.state.declared.classes import StateClasses
 from paxos_rsm.services.state.declared.defaults import MissingFields
 from paxos_rsm.services.state.declared.document import ID, TAG, Node, StateDocument, json_bytes
 from paxos_rsm.services.state.declared.migration import MigratedWriter
-from paxos_rsm.services.state.declared.problems import Unloadable, Unsavable
+from paxos_rsm.services.state.declared.problems import NeedsConversion, Unloadable, Unsavable
 from paxos_rsm.services.state.declared.reader import StateReader
 from paxos_rsm.services.state.declared.records import EXTRA, UNSET, ModelClass, RecordClass
 from paxos_rsm.services.state.declared.shape import SERVICE
@@ -19,10 +19,6 @@ from paxos_rsm.util.structs import record
 
 DRAWS = 16
 """A default counts as constant if it gives the same node this many times."""
-
-
-class NeedsConversion(Exception):
-    """The dump needs more than constant defaults."""
 
 
 @record

@@ -17,11 +17,14 @@ from paxos_rsm.services.state.declared.marked_methods import marked_methods
 from paxos_rsm.services.state.declared.migration import Migration
 from paxos_rsm.services.state.declared.problems import GUIDE, MIGRATION_GUIDE, Unsavable
 from paxos_rsm.services.state.declared.records import (
+    EnumClass,
     RecordClass,
+    TextClass,
     class_attributes,
     is_constant_name,
     may_change,
 )
+from paxos_rsm.services.state.declared.renames import Renames, are_new_names
 from paxos_rsm.services.state.declared.shape import SERVICE
 from paxos_rsm.services.state.declared.versions import how_to_begin
 from paxos_rsm.services.state.declared.writer import StateWriter
@@ -69,6 +72,7 @@ class StateDeclaration:
 
         self._defaults = self._read_defaults()
         self._refuse_shared_values()
+        self._refuse_renamed_values()
         refuse_empty_constants(cls.__name__, self._unlisted_attributes())
 
     def _read_attributes(self) -> dict[str, TypeHint]:
@@ -121,6 +125,14 @@ class StateDeclaration:
                 raise TypeError(
                     f"{self.cls.__name__}.{name} would not be saved. If it is state, write "
                     f"`{name}: {type(value).__name__} = ...`. Otherwise list it in unsaved_attributes {GUIDE}"
+                )
+
+    def _refuse_renamed_values(self) -> None:
+        for name in Renames(each for _, each in self.migrations if not callable(each)).by_class:
+            if isinstance(self.classes.by_name.get(name), EnumClass | TextClass):
+                raise TypeError(
+                    f"a dict in `migrations` renames fields, and {name} has none. Convert its values with a function "
+                    f"{MIGRATION_GUIDE}"
                 )
 
     def _unlisted_attributes(self) -> dict[str, Any]:
@@ -198,14 +210,17 @@ def _migrations_of(cls: Any) -> list[tuple[int, Migration]]:
     table = cls.migrations
     # An empty one is refused, because it may be meant as state.
     is_table = isinstance(table, Mapping) and len(table) > 0
-    if not is_table or not all(type(version) is int and callable(each) for version, each in table.items()):
+    if not is_table or not all(
+        type(version) is int and (callable(each) or are_new_names(each)) for version, each in table.items()
+    ):
         raise TypeError(
-            f"`migrations` must map versions to functions, as in {{2: rename_price}} {MIGRATION_GUIDE}"
+            "`migrations` must map versions to functions or to the new names of fields, as in "
+            f'{{2: to_cents, 3: {{"Job.command": "script", "self.limit": None}}}} {MIGRATION_GUIDE}'
         )
     for version in table:
         if version <= 1:
             raise TypeError(
-                f"the migration to version {version} would never run. Its key must be the code_version that it "
+                f"the migration to version {version} would never run. Its key must be the version that it "
                 f"converts to, which is at least 2 {MIGRATION_GUIDE}"
             )
         if version > cls.oldest_compatible_version:
@@ -216,17 +231,22 @@ def _migrations_of(cls: Any) -> list[tuple[int, Migration]]:
     return sorted(table.items())
 
 
+def has_own_dump(cls: type, machine: type) -> bool:
+    """``machine`` is ServiceMachine."""
+    users_bases = [base for base in cls.__mro__ if base not in machine.__mro__]
+    return any("dump" in vars(base) or "load" in vars(base) for base in users_bases)
+
+
 @cache
 def declaration_of(cls: Any, machine: type) -> StateDeclaration | None:
     """Returns None for a class with its own ``dump`` and ``load``. ``machine`` is ServiceMachine."""
-    users_bases = [base for base in cls.__mro__ if base not in machine.__mro__]
-    if not any("dump" in vars(base) or "load" in vars(base) for base in users_bases):
+    if not has_own_dump(cls, machine):
         return StateDeclaration(cls, machine)
     if marked_methods(cls):
         raise TypeError(f"@scheduled and @task need a declared state, without dump and load {GUIDE}")
     for name in ("dump", "load"):
         first = next(base for base in cls.__mro__ if base is not machine and name in vars(base))
-        if first not in users_bases:
+        if first in machine.__mro__:
             raise TypeError(
                 f"{cls.__name__} needs both dump and load, or neither. A base class that has them must come before "
                 f"ServiceMachine {GUIDE}"

@@ -11,6 +11,7 @@ A *node* is a value of JSON that stands for a value of Python. All reserved keys
 import codecs
 import json
 import re
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from paxos_rsm.services.state.declared.problems import Unloadable, quoted
@@ -77,9 +78,9 @@ def is_declared_dump(dump: bytes) -> bool:
     return _BEGINNING.match(dump) is not None
 
 
-def decode_document(dump: bytes) -> StateDocument:
+def decode_document(dump: bytes, hook: Callable[[Node], Node] | None = None) -> StateDocument:
     """Parses bytes for which :func:`is_declared_dump` is true. Raises Unloadable. The reader checks the nodes."""
-    whole = parse_json(dump)
+    whole = parse_json(dump, hook)
     number = whole.pop(FORMAT_KEY)
     if number != FORMAT:
         raise Unloadable(f"it has format {quoted(number)}. Upgrade paxos-rsm")
@@ -96,10 +97,13 @@ def decode_shape(encoded: bytes) -> Shape:
     return _checked_shape(parse_json(encoded))
 
 
-def parse_json(data: bytes) -> Any:
-    """Raises Unloadable."""
+def parse_json(data: bytes, hook: Callable[[Node], Node] | None = None) -> Any:
+    """Raises Unloadable. ``hook`` may replace each object."""
+    decoder = (
+        _DECODER if hook is None else json.JSONDecoder(parse_constant=_refuse_constant, object_hook=hook)
+    )
     try:
-        return _decode_json(data.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogatepass"))
+        return decoder.decode(data.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogatepass"))
     except (ValueError, RecursionError) as error:
         raise Unloadable(f"it is damaged, and is not valid JSON ({error})") from None
 
@@ -108,7 +112,7 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"it has {name}")
 
 
-_decode_json = json.JSONDecoder(parse_constant=_refuse_constant).decode
+_DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
 def _checked_shape(shape: Any) -> Shape:

@@ -8,6 +8,8 @@ older, and no migration has a higher version  loads        gets the defaults  ge
 older, and a migration has a higher version   migrates     migrates           migrates           migrates
 ============================================  ===========  =================  =================  ===================
 
+Migrations that only rename fields need no conversion if they give an equal shape, or one with only added fields.
+
 A new type may come with a new meaning, as when cents become euros. So it needs a new version, even if the values fit.
 A method with ``@scheduled`` or ``@task`` counts as unchanged unless the change could harm one of its pending calls.
 """
@@ -18,7 +20,7 @@ from functools import partial
 from typing import Any
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.services.state.declared.additions import CompletingReader, NeedsConversion
+from paxos_rsm.services.state.declared.additions import CompletingReader
 from paxos_rsm.services.state.declared.declaration import StateDeclaration
 from paxos_rsm.services.state.declared.document import (
     StateDocument,
@@ -26,14 +28,22 @@ from paxos_rsm.services.state.declared.document import (
     decode_shape,
     encode_document,
     is_declared_dump,
+    json_bytes,
 )
 from paxos_rsm.services.state.declared.enum_values import value_changes
 from paxos_rsm.services.state.declared.marked_methods import with_present_methods
-from paxos_rsm.services.state.declared.migration import convert
-from paxos_rsm.services.state.declared.problems import MIGRATION_GUIDE, Unloadable, Unsavable, quoted
+from paxos_rsm.services.state.declared.migration import Migration, convert
+from paxos_rsm.services.state.declared.problems import (
+    MIGRATION_GUIDE,
+    NeedsConversion,
+    Unloadable,
+    Unsavable,
+    quoted,
+)
 from paxos_rsm.services.state.declared.reader import StateReader
+from paxos_rsm.services.state.declared.renames import renamed_document, suggested_names
 from paxos_rsm.services.state.declared.shape import Shape, only_grows, shape_changes
-from paxos_rsm.services.state.declared.versions import how_to_begin, next_version
+from paxos_rsm.services.state.declared.versions import how_to_migrate
 from paxos_rsm.services.state.declared.writer import StateWriter
 
 CHANGES_SHOWN = 8
@@ -53,11 +63,19 @@ def dump_state(declaration: StateDeclaration, service: object, is_strict: bool =
 
 
 def load_state(
-    declaration: StateDeclaration, service: object, dump: bytes, version: int, run: RunConversion
+    declaration: StateDeclaration,
+    service: object,
+    dump: bytes,
+    version: int,
+    run: RunConversion,
+    is_compared: bool = False,
 ) -> None:
-    """Replaces the state with one that ``version`` has saved. After MachineFailed, the service is unchanged."""
+    """Replaces the state with one that ``version`` has saved. After MachineFailed, the service is unchanged.
+
+    ``is_compared`` says that other members check the result of a conversion. Otherwise it runs twice.
+    """
     try:
-        state = _current_state(declaration, dump, version, run)
+        state = _current_state(declaration, dump, version, run, is_compared)
         _refuse_unknown_attributes(declaration, state)
     except Unloadable as error:
         raise MachineFailed(
@@ -67,38 +85,60 @@ def load_state(
 
 
 def _current_state(
-    declaration: StateDeclaration, dump: bytes, version: int, run: RunConversion
+    declaration: StateDeclaration, dump: bytes, version: int, run: RunConversion, is_compared: bool
 ) -> dict[str, Any]:
     """Returns the attributes in the shape of this code, by the table above."""
-    if declaration.migrations_after(version):
+    migrations = [each for _, each in declaration.migrations_after(version)]
+    if not is_declared_dump(dump) and not (migrations and callable(migrations[0])):
+        raise _own_dump_refusal(declaration, version)
+    run_checked = run if is_compared else partial(_run_twice, run, version)
+    if migrations:
+        with suppress(NeedsConversion):
+            return _renamed_state(declaration, dump, migrations, run)
         try:
-            return _converted_state(declaration, dump, version, run)
+            return _converted_state(declaration, dump, version, run_checked)
         except Unsavable as error:
             raise MachineFailed(
                 f"the state of version {version} does not fit this code: {error}. Convert it in `migrations`, or go "
                 f"back to the earlier code {MIGRATION_GUIDE}"
             ) from None
 
-    if not is_declared_dump(dump):
-        raise _own_dump_refusal(declaration, version)
     document = with_present_methods(decode_document(dump), declaration.marked, declaration.classes)
-    changes = shape_changes(document.shape, declaration.classes.shape)
-    if not changes:
-        return StateReader(declaration.classes).read_state(document)
-    if only_grows(document.shape, declaration.classes.shape):
-        with suppress(NeedsConversion):
-            return _completed_state(declaration, document, run)
-    elif version >= declaration.cls.oldest_compatible_version:
-        raise _shape_refusal(declaration, changes, version)
+    shape = document.shape
+    with suppress(NeedsConversion):
+        return _unconverted_state(declaration, document, run)
+    if version >= declaration.cls.oldest_compatible_version and not only_grows(
+        shape, declaration.classes.shape
+    ):
+        raise _shape_refusal(declaration, shape, version)
     del document  # it is as large as the state
     try:
-        return _converted_state(declaration, dump, version, run)
+        return _converted_state(declaration, dump, version, run_checked)
     except Unsavable as error:
-        raise MachineFailed(
-            f"this code changes the state of version {version}: it {_listed(changes)}. The saved state does not fit "
-            f"this code: {error}. Go back to the earlier code, or {_how_to_migrate(declaration, version)} "
-            f"{MIGRATION_GUIDE}"
-        ) from None
+        raise _shape_refusal(declaration, shape, version, error) from None
+
+
+def _renamed_state(
+    declaration: StateDeclaration, dump: bytes, migrations: list[Migration], run: RunConversion
+) -> dict[str, Any]:
+    """Raises NeedsConversion."""
+    renames = [dict(each) for each in migrations if not callable(each)]
+    if len(renames) < len(migrations):
+        raise NeedsConversion
+    document = with_present_methods(renamed_document(dump, renames), declaration.marked, declaration.classes)
+    run(partial(json_bytes, renames))  # tells the caller that the dump alone does not give this state
+    return _unconverted_state(declaration, document, run)
+
+
+def _unconverted_state(
+    declaration: StateDeclaration, old: StateDocument, run: RunConversion
+) -> dict[str, Any]:
+    """Raises NeedsConversion."""
+    if not shape_changes(old.shape, declaration.classes.shape):
+        return StateReader(declaration.classes).read_state(old)
+    if not only_grows(old.shape, declaration.classes.shape):
+        raise NeedsConversion
+    return _completed_state(declaration, old, run)
 
 
 def _completed_state(declaration: StateDeclaration, old: StateDocument, run: RunConversion) -> dict[str, Any]:
@@ -125,7 +165,11 @@ def _converted_state(
 def _converted(declaration: StateDeclaration, dump: bytes, version: int, run: RunConversion) -> bytes:
     old = decode_document(dump) if is_declared_dump(dump) else dump
     migrations = declaration.migrations_after(version)
-    conversion = partial(convert, old, migrations, declaration.classes, declaration.service_record)
+    return run(partial(convert, old, migrations, declaration.classes, declaration.service_record))
+
+
+def _run_twice(run: RunConversion, version: int, conversion: Callable[[], bytes]) -> bytes:
+    """A lone member that crashes before its next snapshot must get the same state again."""
     converted = run(conversion)
     if run(conversion) != converted:
         raise MachineFailed(
@@ -154,20 +198,20 @@ def check_logged_shape(declaration: StateDeclaration, logged: bytes, version: in
     """Raises MachineFailed unless this code may run beside that of ``version``, whose terms have this shape."""
     if not logged:
         raise _own_dump_refusal(declaration, version)
-    changes = shape_changes(_logged_shape(logged, version), declaration.classes.shape)
-    if changes:
-        raise _shape_refusal(declaration, changes, version)
+    shape = _logged_shape(logged, version)
+    if shape_changes(shape, declaration.classes.shape):
+        raise _shape_refusal(declaration, shape, version)
 
 
 def check_logged_values(declaration: StateDeclaration, logged: bytes, version: int) -> None:
     """Raises MachineFailed if this code gives the stored values of an enum another meaning, and migrates nothing."""
-    if not logged or declaration.migrations_after(version):
+    if not logged or any(callable(each) for _, each in declaration.migrations_after(version)):
         return
     changes = value_changes(_logged_shape(logged, version), declaration.enum_entries)
     if changes:
         raise MachineFailed(
             f"this code changes the meaning of the values that version {version} has stored: it {_listed(changes)}. "
-            f"Restore these members of the enum, or {_how_to_migrate(declaration, version)} to convert the values "
+            f"Restore these members of the enum, or {how_to_migrate(declaration.cls, version)} to convert the values "
             f"{MIGRATION_GUIDE}"
         )
 
@@ -179,12 +223,26 @@ def _logged_shape(logged: bytes, version: int) -> Shape:
         raise MachineFailed(f"the shape of version {version} cannot be read: {error}") from None
 
 
-def _shape_refusal(declaration: StateDeclaration, changes: list[str], version: int) -> MachineFailed:
-    return MachineFailed(
-        f"this code changes the state of version {version}: it {_listed(changes)}. Go back to the earlier code, or "
-        f"{how_to_begin(declaration.cls, version)}. Unless the saved values still fit and keep their meaning, also "
-        f"add a function to `migrations` {MIGRATION_GUIDE}"
-    )
+def _shape_refusal(
+    declaration: StateDeclaration, saved: Shape, version: int, misfit: Unsavable | None = None
+) -> MachineFailed:
+    cls, own = declaration.cls, declaration.classes.shape
+    problem = f"this code changes the state of version {version}: it {_listed(shape_changes(saved, own))}"
+    if misfit is not None:
+        problem += f". The saved state does not fit this code: {misfit}"
+    if names := suggested_names(saved, own):
+        remedy = (
+            f"{how_to_migrate(cls, version, names)}. There, each field has its new name, or None, which deletes its "
+            "values. Any other conversion needs a function"
+        )
+    elif misfit is None:
+        remedy = (
+            f"{how_to_migrate(cls, version, '{}')}. Unless the saved values still fit and keep their meaning, put a "
+            "function in place of {}"
+        )
+    else:
+        remedy = f"{how_to_migrate(cls, version)} with a function"
+    return MachineFailed(f"{problem}. Go back to the earlier code, or {remedy} {MIGRATION_GUIDE}")
 
 
 def _listed(changes: list[str]) -> str:
@@ -198,14 +256,6 @@ def _own_dump_refusal(declaration: StateDeclaration, version: int) -> MachineFai
     """Returns the error for declared code that meets a hand-written dump, and has no migration for it."""
     return MachineFailed(
         f"this code declares its state, but version {version} has its own dump and load. Go back to the earlier code, "
-        f"or {_how_to_migrate(declaration, version)}. That function is required, and gets the bytes of the old dump "
+        f"or {how_to_migrate(declaration.cls, version)}. That function is required, and gets the bytes of the old dump "
         f"{MIGRATION_GUIDE}"
     )
-
-
-def _how_to_migrate(declaration: StateDeclaration, version: int) -> str:
-    cls = declaration.cls
-    migration = f"write `migrations = {{{next_version(cls, version)}: ...}}`"
-    if cls.oldest_compatible_version > version:
-        return migration
-    return f"{how_to_begin(cls, version)}, and {migration}"

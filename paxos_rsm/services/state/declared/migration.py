@@ -1,7 +1,7 @@
 """Converts the dump of an older version into a dump of this code.
 
 1. The dump is read without the old classes, which may be gone. Each instance becomes a SavedRecord.
-2. The user's migrations change that state, in the order of their versions.
+2. The user's migrations change that state, in the order of their versions. Each is a function, or has new names.
 3. The result is written. Each SavedRecord is checked against its new class, gets the defaults of its new fields, and
    becomes an instance. An instance that a migration has built is checked too.
 
@@ -13,6 +13,7 @@ code has run with whatever it stored, so an unchanged field may keep any misfit 
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
@@ -35,12 +36,14 @@ from paxos_rsm.services.state.declared.records import (
     RecordClass,
     TextClass,
 )
+from paxos_rsm.services.state.declared.renames import NewNames, Renames
 from paxos_rsm.services.state.declared.saved_record import SavedRecord
 from paxos_rsm.services.state.declared.shape import KIND, SERVICE, Shape
 from paxos_rsm.services.state.declared.writer import StateWriter
 from paxos_rsm.util.structs import record
 
-Migration = Callable[[Any], dict[str, Any]]
+MigrationFunction = Callable[[Any], dict[str, Any]]
+Migration = MigrationFunction | NewNames
 _IMMUTABLE_KINDS = ("frozen object", "frozen model", "tuple", "enum", "text")
 
 
@@ -55,20 +58,24 @@ def convert(
     Raises Unloadable for a damaged dump, Unsavable if the result does not fit, and MachineFailed if a migration fails.
     """
     state: Any
+    reader = _SavedStateReader(classes, {} if isinstance(old, bytes) else old.shape)
     if isinstance(old, bytes):
         state = old
         writer = MigratedWriter(classes, old=None)
         saved_names: Collection[str] = ()
         methods = []
     else:
-        methods = methods_in(
-            old.shape
-        )  # a migration finds each, whether or not a call is pending at this moment
-        state = {name: {} for name in methods} | _SavedStateReader(classes, old.shape).read_state(old)
-        writer = MigratedWriter(classes, old)
-        saved_names = old.state
+        # A migration finds each method, whether or not a call is pending at this moment.
+        state = {name: {} for name in methods_in(old.shape)} | reader.read_state(old)
+        renames = Renames(each for _, each in migrations if not callable(each))
+        writer = MigratedWriter(classes, replace(old, shape=renames.shape(old.shape)), renames)
+        saved_names = renames.names(SERVICE, old.state)
+        methods = renames.names(SERVICE, methods_in(old.shape))
     for version, migration in migrations:
-        state = _run(migration, version, state)
+        if callable(migration):
+            state = _run(migration, version, state)
+        else:
+            reader.rename(Renames([migration]), state)
     for name in methods:
         if state.get(name) == {}:
             del state[name]
@@ -83,7 +90,7 @@ def convert(
     return encode_document(writer.write(attributes))
 
 
-def _run(migration: Migration, version: int, state: Any) -> dict[str, Any]:
+def _run(migration: MigrationFunction, version: int, state: Any) -> dict[str, Any]:
     advice = f"The stored state is unchanged. Correct the migration, or go back to the earlier code {MIGRATION_GUIDE}"
     try:
         result = migration(state)
@@ -117,12 +124,20 @@ class _SavedStateReader(NodeReader):
         super().__init__()
         self._records = classes.by_name
         self._old_shape = old_shape
+        self.instances: list[SavedRecord] = []
+        """All that it has read."""
+
+    def rename(self, renames: Renames, attributes: dict[str, Any]) -> None:
+        renames.apply(SERVICE, attributes)
+        for each in self.instances:
+            renames.apply(str(each.get(TAG)), each)
 
     def _create_record(self, node: Node) -> Any:
         kind = self._old_shape.get(node[TAG], {}).get(KIND)
         return SavedRecord(node, is_immutable=kind in _IMMUTABLE_KINDS)
 
     def _fill_record(self, empty: Any, node: Node) -> Any:
+        self.instances.append(empty)
         empty.update(self._read_fields(node))
         record = self._records.get(node[TAG])
         if type(record) is EnumClass:
@@ -137,32 +152,23 @@ class _SavedStateReader(NodeReader):
         return self._records[name].cls if name in self._records else _LostFactory()
 
 
-class _CollectingReader(_SavedStateReader):
-    """Also lists the instances that it has read."""
-
-    def __init__(self, classes: StateClasses, old_shape: Shape) -> None:
-        super().__init__(classes, old_shape)
-        self.instances: list[SavedRecord] = []
-
-    def _fill_record(self, empty: Any, node: Node) -> Any:
-        self.instances.append(empty)
-        return super()._fill_record(empty, node)
-
-
-def _misfits_in_dump(classes: StateClasses, old: StateDocument) -> set[tuple[str, str, str]]:
+def _misfits_in_dump(
+    classes: StateClasses, old: StateDocument, renames: Renames
+) -> set[tuple[str, str, str]]:
     """Returns the class, the field and the description of each misfit that the earlier code has stored.
 
     It reads the dump again, because the migrations have changed the first copy in place.
     """
-    reader = _CollectingReader(classes, old.shape)
+    reader = _SavedStateReader(classes, old.shape)
     owners = [(SERVICE, reader.read_state(old))]
     owners.extend((each[TAG], each) for each in reader.instances)
     found = set()
     misfits = Misfits(classes)
     for class_name, fields in owners:
-        for name, hint in classes.hints.get(class_name, {}).items():
-            if name in fields:
-                for problem in misfits.of(fields[name], hint, is_strict=True):
+        hints = classes.hints.get(class_name, {})
+        for old_name, name in renames.pairs(class_name, fields):
+            if name in hints:
+                for problem in misfits.of(fields[old_name], hints[name], is_strict=True):
                     found.add((class_name, name, problem))
     return found
 
@@ -201,8 +207,12 @@ class MigratedWriter(StateWriter):
     The fields of such an instance may still be SavedRecords. It is only written, so no code of its class sees them.
     """
 
-    def __init__(self, classes: StateClasses, old: StateDocument | None) -> None:
+    def __init__(
+        self, classes: StateClasses, old: StateDocument | None, renames: Renames | None = None
+    ) -> None:
+        """The shape of ``old`` already has the new names, and its nodes do not."""
         super().__init__(classes)
+        self._renames = renames or Renames(())
         self._old = old
         self._old_shape: Shape = {} if old is None else old.shape
         self._missing = MissingFields(classes, self._old_shape)
@@ -255,7 +265,7 @@ class MigratedWriter(StateWriter):
 
     @cached_property
     def _stored_misfits(self) -> set[tuple[str, str, str]]:
-        return set() if self._old is None else _misfits_in_dump(self.classes, self._old)
+        return set() if self._old is None else _misfits_in_dump(self.classes, self._old, self._renames)
 
     def replacement(self, value: object) -> object:
         if type(value) is not SavedRecord:
@@ -288,7 +298,10 @@ class MigratedWriter(StateWriter):
         fields = saved.copy()
         del fields[TAG]
         has_other_class = name != saved.node[TAG]
-        fields = self.completed_fields(record, fields, saved.node, is_built=has_other_class)
+        saved_names: Collection[str] = saved.node
+        if name in self._renames.by_class:
+            saved_names = self._renames.names(name, saved_names)
+        fields = self.completed_fields(record, fields, saved_names, is_built=has_other_class)
         instance = record.fill(record.create_empty(), fields)
         self._checked.add(id(instance))
         return instance

@@ -32,6 +32,10 @@ class Unloadable(Exception):
     """A dump is damaged, or has something that this code lacks. The reason is a sentence about "it", the dump."""
 
 
+class NeedsConversion(Exception):
+    """A dump needs more than new names and constant defaults."""
+
+
 def quoted(value: object) -> str:
     try:
         return f"{value!r:.{QUOTED_CHARS}}"

@@ -42,7 +42,7 @@ PRODUCTS = dump_of(list[Product], [Product(250, 46)])
 def test_a_state_that_does_not_fit_needs_a_new_version(annotation, words, code_version):
     with pytest.raises(MachineFailed, match=f"{words}.*migrations") as refusal:
         load(version(code_version, {"value": annotation}), PRODUCTS)
-    assert ("code_version to 2" in str(refusal.value)) == (code_version == 1)
+    assert ("delete oldest_compatible_version" in str(refusal.value)) == (code_version == 1)
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_a_grown_state_loads_under_the_same_version_but_the_codes_cannot_run_tog
     ],
 )
 def test_a_new_type_needs_a_new_version_even_if_the_values_fit(cls, words):
-    with pytest.raises(MachineFailed, match=f"{words}.* code_version to 2"):
+    with pytest.raises(MachineFailed, match=f"{words}.*`migrations = {{2: {{}}}}`"):
         load(version(1, {"value": list[cls]}), PRODUCTS)
     assert migrated(PRODUCTS, list[cls]) == [cls(250, 46)]
 
