@@ -71,6 +71,8 @@ class Hosting:
     store: KeyValueMachine | None = None
     has_port = False
     """Whether the machine has gRPC methods. Their streams are queries that the server paces."""
+    name_sender: Callable[[bytes, str], bytes] | None = None
+    """Gets each command of a session, and the name in its client's certificate. Returns the command to log."""
     new_form_op = "change_class"
     """How ``paxos-rsm log`` names a notice with a new form."""
 
@@ -131,6 +133,10 @@ class Hosting:
     ) -> MachinePort | None:
         return None
 
+    def audit_edits(self, record: Callable[[str, str, str, int], None]) -> bool:
+        """Passes on the user, the path, the error and the slot of each edit. Returns False if there can be none."""
+        return False
+
     # ---- backups -------------------------------------------------------------------------------------------
 
     @property
@@ -178,6 +184,10 @@ class Hosting:
     def task_step_in(self, command: bytes) -> tuple[str, str] | None:
         """Returns the operation and the subject of a command that starts or finishes a task, without any values."""
         return None
+
+    def edited_in(self, command: bytes) -> str:
+        """Names the attribute that an administrator's edit changes, without any key. Empty for other commands."""
+        return ""
 
     def split_txn(self, command: bytes) -> tuple[bytes, Sequence[bytes]] | None:
         """Returns the store's part and the calls of a transaction that has calls. None for other commands."""

@@ -440,7 +440,8 @@ class ServerConfig:
     audit_log: str = setting(
         "",
         check_text,
-        "file that records each user's operations on keys as JSON lines, if access control is on; default: none",
+        "file that records as JSON lines each user's operations on keys, if access control is on, and the edits of a "
+        "service's state; default: none",
     )
     warning_unary_request_ms: int = number(
         300,

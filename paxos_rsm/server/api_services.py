@@ -93,7 +93,7 @@ def build_services(parts: ServerParts) -> ApiServices:
     slow = SlowRequests(replica, config.warning_unary_request_ms, has_store=has_store, tracing=parts.tracing)
     in_process = InProcessClients(queries, tuning)
     port = hosting.open_port(queries, in_process.client, tuning)
-    sessions = SessionService(queries, config, parts.identity.incarnation, slow, busiest)
+    sessions = SessionService(queries, config, parts.identity.incarnation, slow, busiest, hosting.name_sender)
 
     health_service = HealthService(
         [session_service.SERVICE, admin_service.SERVICE, *etcd.names, *_names_of(port)]

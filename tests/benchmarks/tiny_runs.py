@@ -38,6 +38,7 @@ TINY_RUNS = {
     "snapshots": TinyRun("--rounds 1 --keys 10 --rate 10 --log-bytes 64KiB", r"maximum, ms: \S+ \d"),
     "state_at_scale": TinyRun("--earlier . --records 100 --rounds 1", r"snapshot \| \d.* \| \d"),
     "state_command": TinyRun("--megabytes 0.05", r"\d+ elections, slowest call \d"),
+    "state_edits": TinyRun("--records 100 --calls 3 --rounds 1", r"a rename takes \d"),
     "state_on_disk": TinyRun("--megabytes 0.1", r"verify the restored server +\d"),
     "tasks": TinyRun("--tasks 10 --rounds 1 --pending 10 --failing 20", r"\| 20 \| \d", "redis"),
     "tools_at_scale": TinyRun("--earlier . --scale 0.001 --rounds 1", r"json`, 20 keys \| \d.* \| \d"),

@@ -56,7 +56,8 @@ def test_it_has_every_further_key(dump):
 
 
 def test_it_has_every_reserved_key(dump):
-    sources = (ROOT / "paxos_rsm/services/state/declared").glob("*.py")
+    package = ROOT / "paxos_rsm/services/state/declared"
+    sources = set(package.glob("*.py")) - {package / "places.py"}  # its outlines are in no dump
     reserved = {key for each in sources for key in re.findall(r'"(\$\w+)"', each.read_text(encoding="utf-8"))}
     nodes = tagged_nodes([dump["state"], dump["objects"]])
     assert {key for node in nodes for key in node if re.match(r"\$\w", key)} == reserved

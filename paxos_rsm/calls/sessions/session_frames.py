@@ -13,6 +13,7 @@ from paxos_rsm.machines.base import Caller
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.net.builtin.memory_budget import Allocation
 from paxos_rsm.net.builtin.server_call import RpcMethod, ServerCall
+from paxos_rsm.net.tls.tls import common_name
 from paxos_rsm.slot_log.codec.frames import caller_field
 from paxos_rsm.slot_log.replica.frames.local_sessions import Attachment, Pending
 from paxos_rsm.slot_log.replica.handle import ReplicaHandle
@@ -36,6 +37,8 @@ class FrameIntake:
     on_waiting: Callable[[], None]
     """Called when a frame begins to wait, in the line or for its results."""
     counts: CallCounter | None
+    name_sender: Callable[[bytes, str], bytes] | None = None
+    """See ``Hosting.name_sender``."""
 
 
 class SessionFrames:
@@ -46,7 +49,11 @@ class SessionFrames:
 
     def __init__(self, intake: FrameIntake, call: ServerCall, resume_reading: Callable[[], None]) -> None:
         self._intake = intake
-        self._portable = portable_for(intake.replica)
+        self._rewrite = portable_for(intake.replica)
+        if (name_sender := intake.name_sender) is not None:
+            certificate = call.certificate()
+            name = common_name(certificate) if certificate else ""
+            self._rewrite = lambda command: name_sender(command, name)
         self._call = call
         self._resume_reading = resume_reading
         self._handle: Attachment | None = None
@@ -134,9 +141,9 @@ class SessionFrames:
     def _encode_for_log(self, frame: pb.Frame) -> bytes:
         """Encodes a client's frame again, because builds of protobuf disagree on damaged frames and commands."""
         frame.DiscardUnknownFields()
-        if self._portable is not None:
+        if self._rewrite is not None:
             received = frame.commands[:]
-            commands = list(map(self._portable, received))
+            commands = list(map(self._rewrite, received))
             if commands != received:
                 frame.commands[:] = commands
         return frame.SerializeToString()

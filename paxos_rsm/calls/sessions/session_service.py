@@ -82,6 +82,7 @@ class SessionService:
         incarnation: int,
         slow: LatencyObserver,
         busiest: RequestSampler,
+        name_sender: Callable[[bytes, str], bytes] | None = None,
     ) -> None:
         replica = self.replica = queries.replica
         self.identities = queries.identities
@@ -104,7 +105,14 @@ class SessionService:
         self.frames = replica.frames
         self._line = FrameLine(replica, config.tuning.pending_bytes_max)
         self.intake = FrameIntake(
-            replica, self._line, self.frame_bytes_max, slow, busiest, self.schedule_keepalives, queries.counts
+            replica,
+            self._line,
+            self.frame_bytes_max,
+            slow,
+            busiest,
+            self.schedule_keepalives,
+            queries.counts,
+            name_sender,
         )
         self.identities.watch(self._rights_changed)
         replica.watch_install(self._end_streams_if_blocked)

@@ -19,14 +19,39 @@ from paxos_rsm.cli.options import GlobalOptions, option, subcommand
     str,
 )
 @option("--diff", "List differences instead of the state.")
+@option("--at PATH", """Ask a running service for one part of its state, such as 'jobs["j1"]'.""", str)
+@option(
+    "--set JSON",
+    "Give that part a new value. An object changes only the fields that it names.",
+    str,
+    name="value",
+)
+@option("--delete", "Delete that item of a dict or a list, or cancel that pending call.")
+@option(
+    "--if TAG",
+    "Make the change if it is still that of the dry run with this tag. `any` skips that check.",
+    str,
+    name="tag",
+)
 def state(
-    settings: GlobalOptions, sources: Sequence[Path], machine: str | None, show: str | None, diff: bool
+    settings: GlobalOptions,
+    sources: Sequence[Path],
+    machine: str | None,
+    show: str | None,
+    diff: bool,
+    at: str | None,
+    value: str | None,
+    delete: bool,
+    tag: str | None,
 ) -> None:
     """Show the state of a service or a raw state machine, or what new code makes of it.
 
+    --at reads one value of a service from a member, and `--at self` gives an overview. With --set or --delete, it shows
+    what would change, and prints a tag. Repeat the command with --if TAG to make that change on all members.
+
     SOURCE is a backup, - for standard input, or the data directory of a stopped server. Of a directory, the command
     reads the newest snapshot, and `replay --save` adds the log. Without SOURCE, the state comes from a follower, which
-    needs the rights of a backup, and space in TMPDIR. The command changes nothing, and holds the whole state in memory.
+    needs the rights of a backup, and space in TMPDIR. Without --at, the command holds the whole state in memory.
 
     The output is the dump, or with --machine the attributes after any migrations. The class or one of its bases must
     have the name of the one that saved the state. An object appears once, and elsewhere as its path. A terminal gets
@@ -44,16 +69,28 @@ def state(
     dump_in_child, or stop the writes and compare a backup of each member.
 
     Examples:
+      paxos-rsm state --at 'accounts["ann"]'
+      paxos-rsm state --at 'accounts["ann"].cents' --set 500
       paxos-rsm state | jq .state.accounts
       paxos-rsm state backup.db --machine bank:Bank --show ann
       paxos-rsm state --diff --machine bank:Bank      before you deploy this code
       paxos-rsm state --diff monday.db tuesday.db
       paxos-rsm state --diff                          where do the members differ?
 
-    Exit codes: 1 the code fails on this state, or --show finds nothing; 4 --diff cannot tell, as with dumps that are
-    not JSON; 6 it has found differences, or with --machine lost or changed values. Added and renamed fields then give
-    0.
+    Exit codes: 1 the code fails on this state, --show or --at finds nothing, or a change is refused; 4 --diff cannot
+    tell, as with dumps that are not JSON; 6 it has found differences, or with --machine lost or changed values. Added
+    and renamed fields then give 0.
     """
+    _check_change(at, value, delete, tag)
+    if at is not None:
+        from paxos_rsm.cli.state.editing import read_or_edit
+
+        if sources or machine or show or diff:
+            raise click.UsageError("--at asks a member, so it takes no SOURCE, --machine, --show or --diff")
+        settings.prepare_endpoints()
+        read_or_edit(settings, at, value, delete, tag)
+        return
+
     from paxos_rsm.cli.state import comparing, showing
 
     _check_usage(sources, machine, show, diff)
@@ -74,6 +111,13 @@ def state(
     else:
         exit_code = comparing.compare_members(settings)
     click.get_current_context().exit(exit_code)
+
+
+def _check_change(at: str | None, value: str | None, delete: bool, tag: str | None) -> None:
+    if value is None and not delete and tag is None:
+        return
+    if at is None or delete == (value is not None):
+        raise click.UsageError("a change needs --at, and either --set or --delete")
 
 
 def _check_usage(sources: Sequence[Path], machine: str | None, show: str | None, diff: bool) -> None:

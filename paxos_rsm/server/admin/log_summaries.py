@@ -101,6 +101,8 @@ class BatchSummarizer:
         await self._pause_if_due()
         if method := self._hosting.method_in(data):
             return LoggedCommand(op="call", subject=method, caller=self._hosting.caller_in(data))
+        if attribute := self._hosting.edited_in(data):
+            return LoggedCommand(op="edit", subject=attribute, caller=self._hosting.caller_in(data))
         if (step := self._hosting.task_step_in(data)) is not None:
             op, subject = step
             return LoggedCommand(op=op, subject=subject)

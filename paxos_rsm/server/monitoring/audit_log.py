@@ -155,12 +155,20 @@ class AuditLog:
         what = described(command)
         if what is None or (caller.is_server and isinstance(command, kv.Compact)):
             return
+        self._add_once(caller.user, what, "" if error is None else error.message, slot)
+
+    def edit(self, user: str, path: str, error: str, slot: int) -> None:
+        """Adds a line for an edit of a service's state."""
+        self._add_once(user, {"action": "edit", "path": path}, error, slot)
+
+    def _add_once(self, user: str, what: Mapping[str, Any], error: str, slot: int) -> None:
+        """Omits a replayed command that has got its line in an earlier run."""
         if slot:
             line = self._position.line + 1 if slot == self._position.slot else 1
             self._position = AuditPosition(slot, line)
             if self._position <= self._recorded or (self._is_first_run and self._is_replaying):
                 return
-        self._add(caller.user, what, "" if error is None else error.message, slot)
+        self._add(user, what, error, slot)
 
     def login(self, user: str, error: str = "") -> None:
         """Adds a line for a login with a password. ``error`` is empty if it succeeded."""

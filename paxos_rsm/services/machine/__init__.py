@@ -18,6 +18,7 @@
     execution         calls the user's function, and encodes its outcome
     host_errors       tells the exceptions that stop a member from those that fail a call
     aborts            undoes a command that aborts after a write
+    edits             reads or changes one part of the state for an administrator
     deadlines         decides when ``on_deadline`` runs
     undo              takes back the changes of a failed call, with what ``undo_log`` has kept
     rests             counts the rest that a method owes after an undo

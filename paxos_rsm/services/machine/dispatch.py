@@ -23,7 +23,7 @@ from google.protobuf.message import EncodeError
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, OneShot, Position, SimpleVersionedMachine, Timeout
 from paxos_rsm.machines.seeds import seed_in
-from paxos_rsm.machines.upgrade import FIRST_FORMAT, THIRD_FORMAT
+from paxos_rsm.machines.upgrade import FIRST_FORMAT, FORMAT, THIRD_FORMAT
 from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.services.machine.aborts import Aborts
 from paxos_rsm.services.machine.context import (
@@ -31,6 +31,7 @@ from paxos_rsm.services.machine.context import (
     ServiceContext,
 )
 from paxos_rsm.services.machine.deadlines import ServiceDeadlines
+from paxos_rsm.services.machine.edits import Edits
 from paxos_rsm.services.machine.execution import execute, execute_command
 from paxos_rsm.services.machine.local_state import LocalState
 from paxos_rsm.services.machine.query_check import HAS_WRITTEN, QueryCheck
@@ -48,6 +49,7 @@ from paxos_rsm.services.machine.terms import Terms, normalized, terms_of
 from paxos_rsm.services.machine.upgrades import Upgrades
 from paxos_rsm.services.messages import calls
 from paxos_rsm.services.messages.calls import decode_call, failure
+from paxos_rsm.services.messages.edits import EDIT_STATE
 from paxos_rsm.services.messages.schema import ServiceSchema, UserMethod
 from paxos_rsm.services.write_checks import CheckedProgram
 from paxos_rsm.util.contexts import run_isolated
@@ -94,6 +96,11 @@ class Dispatcher:
             None if steps.undo_log is None else QueryCheck(steps.undo_log, upgrades, local, program)
         )
         self._aborts = None if steps.undo_log is None else Aborts(steps, steps.undo_log, local, program)
+        self._edits = (
+            None
+            if steps.undo_log is None
+            else Edits(steps.undo_log.declaration, schedule, upgrades, steps, local)
+        )
 
     # ---- commands and deadlines ----------------------------------------------------------------------------
 
@@ -107,6 +114,8 @@ class Dispatcher:
             return calls.STARTING  # callers of every release send it again
         logged_method = terms.methods.get(path)
         if logged_method is None:
+            if path == EDIT_STATE and self._edits is not None and terms.format >= FORMAT:
+                return self._edits.apply(machine, call, at)
             return self._run_task_command(machine, call, at)
         try:
             request = normalized(logged_method.request_type, call.request)
@@ -201,6 +210,8 @@ class Dispatcher:
             terms = terms_of(machine, self._schema)
         logged_method = terms.methods.get(path)
         if logged_method is None:
+            if path == EDIT_STATE and self._edits is not None:
+                return self._edits.preview(machine, call.request)
             return _unknown_method(path)
         if local_method is not None and not local_method.is_query:
             return calls.not_a_query(logged_method.name)

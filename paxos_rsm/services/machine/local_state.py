@@ -122,6 +122,8 @@ class LocalState:
     loss_check: LossCheck = field(default_factory=LossCheck)
     dumper: Dumper = field(default_factory=Dumper)
     observer: CallObserver = field(default_factory=CallObserver)
+    on_edit: Callable[[str, str, str, int], None] | None = None
+    """Gets the administrator, the path, the error and the slot of each edit, for the audit log."""
     new_workers: Callable[[], Any] | None = None
     """Replaces the threads of a task. Only a simulator sets it."""
     clock: Callable[[], float] = float

@@ -10,8 +10,10 @@ from paxos_rsm.services.messages.calls import (
     decode_result,
     response_of,
 )
+from paxos_rsm.services.messages.edits import EDIT_STATE, edit_text
 from paxos_rsm.services.messages.schema import find_method
 from paxos_rsm.services.messages.task_text import task_request_in, task_request_text, task_result_text
+from paxos_rsm.util.printable import printable
 from paxos_rsm.util.protobuf import DECODE_ERRORS
 
 UNPRINTABLE = (KeyError, TypeError, *DECODE_ERRORS)
@@ -26,6 +28,8 @@ def call_text(command: bytes) -> str:
     if (request := task_request_in(command)) is not None:
         return task_request_text(request)
     call = decode_call(command)
+    if call.path == EDIT_STATE:
+        return edit_text(call)
     try:
         method = find_method(call.path)
         text = f"{method.path[1:]} {_message_text(method.request_type, call.request)}"
@@ -40,6 +44,8 @@ def result_text(command: bytes, result: bytes) -> str:
     try:
         if (request := task_request_in(command)) is not None:
             return task_result_text(request, result)
+        if decode_call(command).path == EDIT_STATE:
+            return printable(response_of(result).decode(errors="backslashreplace")) or "edited"
         response_type = find_method(decode_call(command).path).response_type
         page = decode_result(result)
         if page.streamed or page.next_query:

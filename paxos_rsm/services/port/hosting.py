@@ -4,7 +4,7 @@ import logging
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 
 from paxos_rsm.calls.embedded_client import EmbeddedClient
 from paxos_rsm.calls.figures import CommandExceptions, MachineFigures, PendingCalls
@@ -22,6 +22,7 @@ from paxos_rsm.services.machine.service_machine import (
     parts_of,
 )
 from paxos_rsm.services.messages.calls import CALLER, decode_call, metadata_of
+from paxos_rsm.services.messages.edits import EDIT_STATE, decode_edit, with_administrator
 from paxos_rsm.services.messages.schema import schema_of
 from paxos_rsm.services.messages.text import call_text, result_text
 from paxos_rsm.services.port.grpc_port import ServicePort
@@ -91,6 +92,7 @@ class ServiceHosting(Hosting):
     def __init__(self, machine: StateMachine) -> None:
         super().__init__(machine)
         self._collector = IdleCollector()
+        self.name_sender = with_administrator
 
     @property
     def _wants_child_dumper(self) -> bool:
@@ -158,6 +160,10 @@ class ServiceHosting(Hosting):
     def hold_tasks(self, holds: bool) -> None:
         parts_of(self.machine).snapshots.holds_tasks = holds
 
+    def audit_edits(self, record: Callable[[str, str, str, int], None]) -> bool:
+        local_state_of(self.machine).on_edit = record
+        return declared_codec_of(self.machine) is not None
+
     def add_status(self, status: StatusResponse, state: StateView) -> None:
         super().add_status(status, state)
         status.load_has_lost = local_state_of(self.machine).loss_check.has_warned
@@ -179,6 +185,16 @@ class ServiceHosting(Hosting):
     def task_step_in(self, command: bytes) -> tuple[str, str] | None:
         schedule = parts_of(self.machine).schedule
         return None if schedule is None else task_summary(schedule, command)
+
+    def edited_in(self, command: bytes) -> str:
+        call, declared = decode_call(command), declared_codec_of(self.machine)
+        if call.path != EDIT_STATE or declared is None:
+            return ""
+        with suppress(ValueError, IndexError):
+            name = decode_edit(call.request).path[0]
+            if name in declared.declaration.attributes:
+                return f"self.{name}"
+        return "self"
 
     def show(self, command: bytes, result: bytes | None = None) -> str:
         return call_text(command) if result is None else result_text(command, result)

@@ -3,6 +3,7 @@
 So does the runbook's section on stuck calls.
 """
 
+import json
 import re
 import shutil
 
@@ -109,3 +110,11 @@ def test_a_failing_task_is_found_and_its_warning_ends(reader):
 
     outage.unlink()
     eventually(lambda: "Everything is well" in verdict(reader.run(doctor)[1]), "the payout")
+
+    outage.touch()
+    reader.type("paxos-rsm call Bank PayOut source=ann iban=DE02 cents=100 --caller ann")
+    [[key, _]] = json.loads(reader.type(f"{search} 2>errors"))["value"]
+    runbook = (ROOT / "docs/operate/runbook.md").read_text("utf-8")
+    (removal,) = re.findall("To remove a call, run `(.*?)`", runbook)
+    reader.type(removal.replace("KEY", key["value"]))
+    eventually(lambda: reader.type(f"{search} 2>errors") == "{}\n", "the end of the call")

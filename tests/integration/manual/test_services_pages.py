@@ -4,6 +4,8 @@ import json
 import re
 import signal
 from contextlib import closing
+from dataclasses import make_dataclass
+from decimal import Decimal
 
 import httpx
 import jwt
@@ -16,6 +18,7 @@ from tests.integration.manual.reader import Reader
 from tests.integration.terminal import typed
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import ROOT
+from tests.support.declared_states import create, dump, load, version
 from tests.support.protos import compiled, generate
 
 pytestmark = pytest.mark.manual
@@ -186,7 +189,7 @@ def follow_change(reader):
     reader.follow("change", "## The checklist", "Then back up")
     reader.type(test, back_up)
     reader.restart(first, second, third)
-    reader.follow("change", "Then back up")
+    reader.follow("change", "Then back up", "### Convert values")
     assert code.read_text() == (STEPS / "after_change.py").read_text("utf-8")
     for line in reader.members:
         reader.stop_member(line)
@@ -197,6 +200,16 @@ def follow_change(reader):
         "from paxos_rsm.testing import ServiceTester\n"
         f'print(ServiceTester(Bank, backup="{backup}").machine.accounts["ann"].history[0].cents)  # 500\n'
     )
+
+
+def test_the_conversion_of_the_page_on_changes():
+    [function] = steps("change", "### Convert values", "## Go back")
+    names = {}
+    exec(function.text, names)
+    old, new = make_dataclass("Account", [("cents", int)]), make_dataclass("Account", [("euros", Decimal)])
+    first = create(version(1, {"accounts": dict[str, old]}, accounts={"ann": old(505)}))
+    third = version(3, {"accounts": dict[str, new]}, migrations={3: names["to_euros"]})
+    assert load(third, dump(first)).accounts == {"ann": new(Decimal("5.05"))}
 
 
 def follow_background_work(reader):

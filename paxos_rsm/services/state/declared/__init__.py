@@ -10,6 +10,10 @@ Three rules hold everywhere in this package:
 
 Each module imports only those below it::
 
+    edit_limits       what only the dry run of an edit checks
+    edits             plans and makes an administrator's change
+    edit_values       builds the new value of an edit from JSON
+    places            finds and shows one part of a state
     dumps             dumps a service, and decides whether a dump loads, migrates or is refused
     declaration       what a service's class declares
     marked_methods    the pending calls of the methods with @scheduled or @task
@@ -17,6 +21,7 @@ Each module imports only those below it::
     constants         the values in a class that no command may change
     additions         loads an old dump quickly if its classes have only gained fields
     migration         converts an old dump
+    renames           the migrations that are a dict of new names
     defaults          what an old instance gets for a field that it lacks
     placeholders      recognizes a default that no new instance keeps
     enum_values       the enums whose values are stored instead of their names
@@ -33,6 +38,6 @@ Each module imports only those below it::
     document          the bytes of a dump
     calls_type        the type of pending calls, as text
     shape             compares two shapes
-    versions          the advice to raise a version
-    problems          the two errors of this package
+    versions          derives a version, and advises to raise it
+    problems          the errors of this package
 """

@@ -9,6 +9,7 @@ import inspect
 import types
 import typing
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
@@ -48,6 +49,11 @@ class TypeHint:
     required_keys: frozenset[str] = frozenset()
     holds_calls: bool = False
     """Whether it is the type of a method's pending calls. They begin empty, and must always fit after a migration."""
+    choices: tuple[Any, ...] = ()
+    """The values of a ``Literal``. The shape lacks them."""
+
+    def alternatives(self) -> tuple["TypeHint", ...]:
+        return self.arguments if self.cls is types.UnionType else (self,)
 
     def classes(self) -> Iterator[Any]:
         """Yields its own class, and those of its arguments and keys at any depth."""
@@ -196,7 +202,7 @@ class _HintReader:
         if _qualifier_of(annotation) is not None:
             return self.read(arguments[0], owner)
         if origin is typing.Literal:
-            return _union([self.read(type(each), owner) for each in arguments])
+            return _union([replace(self.read(type(each), owner), choices=(each,)) for each in arguments])
         if origin is typing.Union or origin is types.UnionType:
             return _union([self.read(each, owner) for each in arguments])
         if type(origin).__name__ == "TypeAliasType":  # Python 3.11 has it only in typing_extensions
@@ -272,11 +278,15 @@ def _qualifier_of(annotation: Any) -> str | None:
 
 def _union(hints: list[TypeHint]) -> TypeHint:
     """Flattens and sorts the alternatives, with None last."""
-    by_text = {}
+    by_text: dict[str, TypeHint] = {}
     for hint in hints:
-        alternatives = hint.arguments if hint.cls is types.UnionType else (hint,)
-        for each in alternatives:
-            by_text[each.text] = each
+        for each in hint.alternatives():
+            earlier = by_text.get(each.text)
+            if earlier is None:
+                by_text[each.text] = each
+            else:
+                choices = earlier.choices + each.choices if earlier.choices and each.choices else ()
+                by_text[each.text] = replace(each, choices=choices)
     texts = sorted(by_text, key=lambda text: (text == "None", text))
     if len(texts) == 1:
         return by_text[texts[0]]

@@ -4,7 +4,6 @@ A strict comparison finds every value of another type. A lenient one finds only 
 because a migration has probably built that.
 """
 
-import types
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
@@ -48,7 +47,7 @@ class Misfits:
             cls = record.cls
         if cls is hint.cls:
             return self._inner(value, hint, is_strict)
-        alternatives = _alternatives(hint)
+        alternatives = hint.alternatives()
         candidates = [each for each in alternatives if _is_accepted(cls, each.cls)]
         if not candidates:
             if cls is dict and any(each.cls in self._classes.by_class for each in alternatives):
@@ -74,10 +73,6 @@ class Misfits:
         return problems
 
 
-def _alternatives(hint: TypeHint) -> tuple[TypeHint, ...]:
-    return hint.arguments if hint.cls is types.UnionType else (hint,)
-
-
 def _is_accepted(cls: type, declared: type) -> bool:
     if is_protocol(declared):
         return True
@@ -96,7 +91,7 @@ def _container_misfits(value: Any, hint: TypeHint) -> list[str]:
         return [f"a tuple of {len(value)} items"]
     if type(value) is defaultdict and len(hint.arguments) == 2:
         factory = value.default_factory
-        value_hints = _alternatives(hint.arguments[1])
+        value_hints = hint.arguments[1].alternatives()
         if isinstance(factory, type) and not any(_is_accepted(factory, each.cls) for each in value_hints):
             return [f"a defaultdict whose default_factory is {factory.__name__}"]
     return []

@@ -74,13 +74,14 @@ class RecordClass:
         self.field_names: frozenset[str] = frozenset()
         """The declared fields. StateClasses sets them when it has read the annotations."""
         self._slots: dict[str, Any] = {}
-        self._caches: set[str] = set()
+        self.caches: set[str] = set()
+        """The names of its cached properties."""
         self._attributes = class_attributes(cls)
         for name, member in self._attributes.items():
             if isinstance(member, types.MemberDescriptorType) and not name.startswith("__"):
                 self._slots[name] = member
             elif isinstance(member, cached_property):
-                self._caches.add(name)
+                self.caches.add(name)
 
     @property
     def kind(self) -> str:
@@ -134,7 +135,7 @@ class RecordClass:
         for name, each in attributes.items():
             if type(name) is not str:
                 raise Unsavable(f"has an attribute whose name is a {type(name).__name__}")
-            if name not in self._caches and name != "__orig_class__":  # typing sets that in Box[int]()
+            if name not in self.caches and name != "__orig_class__":  # typing sets that in Box[int]()
                 fields[escaped(name)] = each
         return fields
 
@@ -219,7 +220,7 @@ class TupleClass(RecordClass):
 
     def fields_of(self, value: Any) -> dict[str, Any]:
         for name in getattr(value, "__dict__", ()):  # a subclass without slots
-            if name not in self._caches:
+            if name not in self.caches:
                 raise Unsavable("is not a field of its named tuple").inside(f".{name}")
         return dict(zip(self.cls._fields, value, strict=True))
 
@@ -334,7 +335,7 @@ class ModelClass(RecordClass):
         return fields
 
     def fields_of(self, value: Any) -> dict[str, Any]:
-        fields = {escaped(name): each for name, each in vars(value).items() if name not in self._caches}
+        fields = {escaped(name): each for name, each in vars(value).items() if name not in self.caches}
         fields.update(value.__pydantic_private__ or {})
         unset = FieldNames(name for name in self.cls.model_fields if name not in value.model_fields_set)
         if unset:

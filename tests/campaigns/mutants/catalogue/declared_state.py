@@ -58,7 +58,7 @@ DECLARED_STATE = (
     Mutant(
         name="dump-of-another-shape-loads",
         at=f"{PACKAGE}.dumps:_current_state",
-        old="raise _shape_refusal(declaration, changes, version)",
+        old="raise _shape_refusal(declaration, shape, version)",
         new="pass",
         rule=NOT_SILENT,
         why="a field in euros gets the saved cents",
@@ -83,8 +83,28 @@ DECLARED_STATE = (
         tests=(CARELESS,),
     ),
     Mutant(
+        name="edit-replaces-a-shared-container",
+        at=f"{PACKAGE}.edits:StateEditor.commit",
+        old="_is_refilled(place.value, new)",
+        new="False",
+        rule="an edit keeps shared objects shared",
+        why="other fields keep the old content of the container",
+        tests=(
+            "tests/unit/services/test_edits.py::test_an_edit_changes_one_value_and_stays_through_an_undo",
+        ),
+    ),
+    Mutant(
+        name="edit-breaks-the-next-deadline",
+        at="services.machine.edits:_make_edit",
+        old="_try_deadline(service)",
+        new="pass",
+        rule="an edit stops no member",
+        why="next_deadline_ms raises on every member, also after a restart",
+        tests=("tests/unit/services/test_edits.py::test_an_edit_that_breaks_the_next_deadline_is_undone",),
+    ),
+    Mutant(
         name="random-migration-is-accepted",
-        at=f"{PACKAGE}.dumps:_converted",
+        at=f"{PACKAGE}.dumps:_run_twice",
         old="run(conversion) != converted",
         new="False",
         rule="all members convert a state alike",
