@@ -52,7 +52,7 @@ SLOW_MIGRATION = """
 import time
 
 def migrate(state):
-    time.sleep(30)  # a conversion runs it twice
+    time.sleep(60)
     state["cents"]["migrated"] = 7
     return state
 
