@@ -66,6 +66,9 @@ class Cart:
     def add(self, item):
         self.items.append(item)
 
+    def union(self, other):
+        return self
+
     def __iadd__(self, cents):
         self.cents += cents
         return self
@@ -242,6 +245,7 @@ self.cart().euros = 9
 self.cart().items += ["z"]
 self.cart().counts["new"]
 self.cart().__init__()
+self.cart().union(None).cents = 1
 cart = self.cart(); cart += 5
 cart = copy.copy(self.cart()); cart.items.append("z")
 cart = replace(self.cart()); cart.items += ["z"]
@@ -291,6 +295,7 @@ by_name = {}; by_name.setdefault("a", []).append(1); by_name["b"] = [1]; by_name
 cart = self.cart(); cart = replace(cart); cart.euros = 1
 self.names.intersection("ab").pop(); json.loads("{}")["a"] = 1
 self.memo = {}
+words = request.text.split(); words.pop()
 part = self.numbers[:]; part.sort(); heapq.heappop(part)
 Cart(5, ["x"]), Seat(1, "a"), Color(1)
 note = Note(); note.tags.extend(self.names); note.parts.add().text = "z"; note.marks["k"] += 1

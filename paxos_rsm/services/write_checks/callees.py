@@ -28,6 +28,10 @@ READERS = frozenset({
     "abort", "abort_with_status", "set_code", "set_details", "set_trailing_metadata", "invocation_metadata",
 })  # fmt: skip
 """Methods that change neither their object nor their arguments."""
+MAKERS = frozenset(
+    {"split", "rsplit", "splitlines", "union", "intersection", "difference", "symmetric_difference"}
+)
+"""Methods of texts and sets that return a new object. The user's method of such a name may return a stored one."""
 WRITERS = frozenset({
     "pop", "popitem", "popleft", "remove", "discard", "add", "setdefault", "clear", "append", "appendleft", "extend",
     "extendleft", "insert", "sort", "reverse", "rotate", "update", "subtract", "move_to_end", "difference_update",

@@ -79,6 +79,17 @@ def made(value: Any) -> Any:
     return value
 
 
+def making(method: Any, site: Site) -> Any:
+    """Gets a method with one of the names in ``callees.MAKERS``."""
+    if type(callees.owner_of(method)) in (str, bytes, set, frozenset):
+        return partial(_call_maker, method)
+    return call(method, site, ())
+
+
+def _call_maker(method: Any, /, *arguments: Any, **options: Any) -> Any:
+    return made(method(*arguments, **options))
+
+
 def edit(target: Any, site: Site) -> Any:
     watch = LOCAL.watch
     return target if watch is None else _Edit((target, site, watch.may_be_state(target)))

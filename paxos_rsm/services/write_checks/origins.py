@@ -27,7 +27,7 @@ FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 INITIALIZERS = frozenset({"__init__", "__post_init__", "model_post_init"})
 
 _MAKERS = (sorted, copy.copy, copy.deepcopy, dataclasses.replace, dataclasses.asdict, json.loads)
-_MAKING_METHODS = frozenset({"copy", "model_copy", "split", "union", "intersection", "difference"})
+_MAKING_METHODS = frozenset({"copy", "model_copy"})
 _TAKING_METHODS = frozenset({"get", "values", "items", "add"})
 """Methods that return a part of their object. A repeated field's ``add`` returns the new message."""
 _DISPLAYS = (

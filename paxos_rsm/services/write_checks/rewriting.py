@@ -264,7 +264,9 @@ class _FunctionRewriter:
         new.args = [rewrite(each) for each in node.args]
         new.keywords = [self._with_children(each, rewrite) for each in node.keywords]
         self._order_arguments(node, new, name, known)
-        if not self._is_harmless(node, name, known):
+        if isinstance(callee, ast.Attribute) and name in callees.MAKERS:
+            new.func = self._check("making", callee, _Need.QUERIES_TOO, new.func)
+        elif not self._is_harmless(node, name, known):
             self._check_call(node, new, name)
         if isinstance(callee, ast.Attribute) and callee.end_lineno not in (None, node.lineno):
             new.lineno, new.col_offset = callee.end_lineno or 0, 0  # Python shows the line of a method's name
