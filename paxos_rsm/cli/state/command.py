@@ -22,11 +22,11 @@ from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 @option("--at PATH", """Ask a running service for one part of its state, such as 'jobs["j1"]'.""", str)
 @option(
     "--set JSON",
-    "Give that part a new value. An object changes only the fields that it names.",
+    "Give that part a new value. A record keeps the fields that you omit, but a dict is replaced.",
     str,
     name="value",
 )
-@option("--delete", "Delete that item of a dict or a list, or cancel that pending call.")
+@option("--delete", "Delete that item of a dict, a list or a set, or cancel that pending call.")
 @option(
     "--if TAG",
     "Make the change if it is still that of the dry run with this tag. `any` skips that check.",

@@ -66,7 +66,7 @@ class _PlannedEdit:
         self.changes = self._plan()
         shown = self.places.shown
         self.shown = shown(self.place.value)
-        self.shown_changes = [[shown(place.value), shown(new)] for place, new in self.changes]
+        self.shown_changes = [[shown(place.value), shown(new)] for place, new, _ in self.changes]
         hashed = json_bytes([self.request.path, self.shown, self.shown_changes])
         self.tag = blake2b(hashed, digest_size=TAG_BYTES).hexdigest()
 

@@ -4,10 +4,10 @@ import enum
 import json
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import cached_property
-from typing import Annotated, Any, Literal, TypedDict
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 
 import pydantic
@@ -39,12 +39,31 @@ class Phase(enum.Enum):
 
 class Limits(TypedDict):
     cpus: int
+    disks: NotRequired[int]
 
 
 @dataclass(frozen=True)
 class Spot:
     row: int
     seat: int
+
+
+class Stop(NamedTuple):
+    minutes: int
+    guests: list[str]
+
+
+@dataclass(frozen=True)
+class Tour:
+    stop: Stop
+    kind: Literal["bus", "boat"] = "bus"
+
+
+@dataclass
+class Meter:
+    last: deque[int] = field(default_factory=lambda: deque(maxlen=2))
+    counts: dict[str, int] = field(default_factory=lambda: defaultdict(int))
+    at: datetime | None = None
 
 
 class Team(pydantic.BaseModel):
@@ -80,6 +99,13 @@ class Farm(ServiceMachine, stubs.VaultServicer):
     visits: defaultdict[str, int] = defaultdict(int)  # noqa: RUF012
     votes: Counter[UUID] = Counter()  # noqa: RUF012
     other: Any = None
+    guests: list[str] = ["ann"]  # noqa: RUF012
+    tour: Tour = Tour(Stop(5, guests))
+    names: set[str] = {"a", "b"}  # noqa: RUF012
+    meters: dict[str, Meter] = {"a": Meter()}  # noqa: RUF012
+    local: datetime = datetime(2020, 1, 1)
+    days: dict[datetime, int] = {local: 1}  # noqa: RUF012
+    pause: timedelta = timedelta(1)
 
     @cached_property
     def total(self):
@@ -91,6 +117,11 @@ class Farm(ServiceMachine, stubs.VaultServicer):
 
 
 NEW_JOB = {"labels": ["x"], "priority": 3, "phase": "DONE"}
+NEW_METER = {
+    "last": {"$": "deque", "value": [], "maxlen": 2},
+    "counts": {"$": "defaultdict", "value": {}, "factory": "int"},
+    "at": None,
+}
 
 
 @pytest.fixture
@@ -109,6 +140,22 @@ def log():
         ("urgent", [], "self.urgent == [] and 'a' in self.jobs"),
         ("modes[2]", "off", "self.modes == {1: 'on', 2: 'off'}"),
         ("spot", {"seat": 9}, "self.spot == Spot(1, 9)"),
+        ("limits", {"disks": 2}, "self.limits == {'cpus': 1, 'disks': 2}"),
+        ("tour", {"kind": "boat"}, "self.tour.kind == 'boat' and self.tour.stop.guests is self.guests"),
+        (
+            "tour",
+            {"stop": {"minutes": 6, "guests": ["bob"]}},
+            "self.tour == Tour(Stop(6, ['bob'])) and self.tour.stop.guests is self.guests",
+        ),
+        ("names['a']", DELETE, "self.names == {'b'}"),
+        ("meters.b", NEW_METER, "repr(self.meters['b']) == repr(Meter())"),
+        (
+            "meters.a.at",
+            {"$": "datetime", "value": "2030-01-01"},
+            "self.meters['a'].at == datetime(2030, 1, 1)",
+        ),
+        ("local", "2030-01-01", "self.local == datetime(2030, 1, 1)"),
+        ("days['2020-01-01']", 2, "self.days == {self.local: 2}"),
         ("team.size", 4, "self.team.model_dump(exclude_unset=True) == {'size': 4}"),
         ("price", "1.50", "self.price == Decimal('1.50')"),
         ("since", "2021-01-01T00:00:00Z", "self.since == datetime(2021, 1, 1, tzinfo=UTC)"),
@@ -144,7 +191,19 @@ def test_an_edit_changes_one_value_and_stays_through_an_undo(log, path, value, c
             {"phase": "DONE", "priority": "high"},
             "priority is declared as int, but would have a str",
         ),
-        ("jobs.a.phase", "LOST", "'LOST', which this code lacks"),
+        ("jobs.a.phase", "LOST", 'Write a Phase as one of "QUEUED", "DONE"'),
+        ("jobs.c", NEW_JOB | {"phase": 2}, 'one of "QUEUED", "DONE"'),
+        ("price", 5, 'an int. Write a Decimal as "1.50"'),
+        ("price", "abc", 'Write a Decimal as "1.50"'),
+        ("pause", "1h", "Write a timedelta as .*3600"),
+        ("modes['1']", DELETE, "the path has a str. Write an int as 5"),
+        ("modes", {"1": "off"}, "KEY, VALUE"),
+        ("names['z']", DELETE, "does not exist"),
+        ("names['a']", "z", "can only be deleted"),
+        ("tour.stop", {"minutes": 6}, "Set self.tour as a whole"),
+        ("tour", {"stop": {"guests": [], "minutes": "x"}}, "declared as int"),
+        ("meters.a.at", "2030-01-01 10:00", "needs a time zone"),
+        ("meters.b", NEW_METER | {"at": "2030-01-01"}, "needs a time zone"),
         ("jobs.a.prio", 1, "no field 'prio'. It has: priority, phase, labels"),
         ("jobs.a.priority", DELETE, "can only be set"),
         ("jobs.z", DELETE, "does not exist"),
@@ -183,6 +242,9 @@ def test_a_wrong_edit_changes_nothing_even_without_a_dry_run(log, path, value, w
     [
         ("modes[1]", "of", "one of 'on', 'off'"),
         ("modes", {"$": "dict", "value": [[1, "of"]]}, "one of 'on', 'off'"),
+        ("tour", {"kind": "car"}, "one of 'bus', 'boat'"),
+        ("meters.b", NEW_METER | {"last": []}, 'Meter.last in the form.*"maxlen": ?2'),
+        ("meters.b", NEW_METER | {"counts": {}}, "Meter.counts in the form.*defaultdict"),
         ("jobs.a.priority", True, "a bool"),
         ("team", {"size": 0}, "greater than 0"),
         ("team.scores[0]", 11, "less than or equal to 10"),

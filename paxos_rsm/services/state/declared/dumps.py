@@ -41,7 +41,7 @@ from paxos_rsm.services.state.declared.problems import (
     quoted,
 )
 from paxos_rsm.services.state.declared.reader import StateReader
-from paxos_rsm.services.state.declared.renames import renamed_document, suggested_names
+from paxos_rsm.services.state.declared.renames import renamed_document, suggested_names, unmatched_names
 from paxos_rsm.services.state.declared.shape import Shape, only_grows, shape_changes
 from paxos_rsm.services.state.declared.versions import how_to_migrate
 from paxos_rsm.services.state.declared.writer import StateWriter
@@ -98,10 +98,7 @@ def _current_state(
         try:
             return _converted_state(declaration, dump, version, run_checked)
         except Unsavable as error:
-            raise MachineFailed(
-                f"the state of version {version} does not fit this code: {error}. Convert it in `migrations`, or go "
-                f"back to the earlier code {MIGRATION_GUIDE}"
-            ) from None
+            raise _migration_refusal(dump, version, migrations, error) from None
 
     document = with_present_methods(decode_document(dump), declaration.marked, declaration.classes)
     shape = document.shape
@@ -223,6 +220,21 @@ def _logged_shape(logged: bytes, version: int) -> Shape:
         raise MachineFailed(f"the shape of version {version} cannot be read: {error}") from None
 
 
+def _migration_refusal(
+    dump: bytes, version: int, migrations: list[Migration], misfit: Unsavable
+) -> MachineFailed:
+    remedy = "Convert it in `migrations`"
+    if not callable(migrations[0]) and (names := unmatched_names(decode_document(dump).shape, migrations)):
+        remedy = (
+            f"These entries of `migrations` match no saved field: {', '.join(map(quoted, names))}. Write each as "
+            '"Class.old_name": "new_name". Correct `migrations`'
+        )
+    return MachineFailed(
+        f"the state of version {version} does not fit this code: {misfit}. {remedy}, or go back to the earlier code "
+        f"{MIGRATION_GUIDE}"
+    )
+
+
 def _shape_refusal(
     declaration: StateDeclaration, saved: Shape, version: int, misfit: Unsavable | None = None
 ) -> MachineFailed:
@@ -230,10 +242,14 @@ def _shape_refusal(
     problem = f"this code changes the state of version {version}: it {_listed(shape_changes(saved, own))}"
     if misfit is not None:
         problem += f". The saved state does not fit this code: {misfit}"
-    if names := suggested_names(saved, own):
+    names, has_guess = suggested_names(saved, own)
+    if names:
+        guess = (
+            "The rename is only a guess: if the added field is unrelated, write None. " if has_guess else ""
+        )
         remedy = (
             f"{how_to_migrate(cls, version, names)}. There, each field has its new name, or None, which deletes its "
-            "values. Any other conversion needs a function"
+            f"values. {guess}Any other conversion needs a function"
         )
     elif misfit is None:
         remedy = (

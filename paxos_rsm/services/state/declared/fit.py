@@ -16,7 +16,7 @@ from paxos_rsm.services.state.declared.built_in import (
 )
 from paxos_rsm.services.state.declared.classes import ANY, MORE, StateClasses, TypeHint, is_protocol
 from paxos_rsm.services.state.declared.document import TAG
-from paxos_rsm.services.state.declared.problems import quoted
+from paxos_rsm.services.state.declared.problems import quoted, with_article
 from paxos_rsm.services.state.declared.saved_record import SavedRecord
 
 _PYDANTIC_TYPE_MODULES = ("pydantic.types", "pydantic.networks")
@@ -52,7 +52,7 @@ class Misfits:
         if not candidates:
             if cls is dict and any(each.cls in self._classes.by_class for each in alternatives):
                 return ["a plain dict. Change an instance in place, or call its class"]
-            return [f"a {cls.__name__}"] if is_strict else []
+            return [with_article(cls.__name__)] if is_strict else []
         problems = [self._inner(value, each, is_strict) for each in candidates]
         return problems[0] if all(problems) else []
 

@@ -17,6 +17,7 @@ from paxos_rsm.services.state.declared.classes import ANY, TypeHint
 from paxos_rsm.services.state.declared.declaration import StateDeclaration
 from paxos_rsm.services.state.declared.document import TAG, escaped
 from paxos_rsm.services.state.declared.edit_values import EditValues, item_hint
+from paxos_rsm.services.state.declared.fit import Misfits
 from paxos_rsm.services.state.declared.problems import Unsavable, quoted
 from paxos_rsm.services.state.declared.records import UNSET, RecordClass
 from paxos_rsm.services.state.declared.shape import SERVICE
@@ -99,15 +100,29 @@ class Places:
             return self._field(place, record, step)
         hint = self.container_hint(place)
         if is_mapping(owner):
-            key = self.values.key(step, item_hint(hint, 0), owner)
+            key = self._key(place, step, item_hint(hint, 0))
             inner = item_hint(hint, 1) if hint.keys is None else hint.keys.get(key, ANY)
             value = owner[key] if key in owner else ABSENT  # noqa: SIM401 (`get` may add a key to a message's map)
             return StatePlace(place, key, inner, value, f"{place.text}[{quoted(key)}]")
+        if type(owner) in (set, frozenset):
+            inner = item_hint(hint, 0)
+            key = self._key(place, step, inner)
+            return StatePlace(
+                place, key, inner, key if key in owner else ABSENT, f"{place.text}[{quoted(key)}]"
+            )
         is_sequence = type(owner) in _SEQUENCES or is_container_field(owner)
         if is_sequence and type(step) is int and -len(owner) <= step < len(owner):
             index = step % len(owner)
             return StatePlace(place, index, item_hint(hint, index), owner[index], f"{place.text}[{index}]")
         raise place.refusal("does not exist" if owner is ABSENT else f"has no item {quoted(step)}")
+
+    def _key(self, place: StatePlace, step: Any, hint: TypeHint) -> Any:
+        key = self.values.key(step, hint, place.value)
+        if key not in place.value:
+            for problem in Misfits(self.declaration.classes).of(key, hint, is_strict=True):
+                reason = f"is declared as {hint.text}, but the path has {problem}{self.values.advice(hint)}"
+                raise Unsavable(reason).inside(f"a key of {place.text}")
+        return key
 
     def container_hint(self, place: StatePlace) -> TypeHint:
         """Returns the alternative of the annotation that describes the items of the present value."""

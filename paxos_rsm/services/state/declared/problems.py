@@ -36,6 +36,10 @@ class NeedsConversion(Exception):
     """A dump needs more than new names and constant defaults."""
 
 
+def with_article(name: str) -> str:
+    return f"an {name}" if name[0].lower() in "aeio" else f"a {name}"
+
+
 def quoted(value: object) -> str:
     try:
         return f"{value!r:.{QUOTED_CHARS}}"

@@ -100,14 +100,32 @@ def renamed_document(dump: bytes, migrations: Sequence[NewNames]) -> StateDocume
     return document
 
 
-def suggested_names(saved: Shape, own: Shape) -> str:
-    """Writes the dict for the fields that the code with the shape ``own`` lacks. Empty if it lacks none."""
-    entries = []
+def suggested_names(saved: Shape, own: Shape) -> tuple[str, bool]:
+    """Writes the dict for the fields that the code with the shape ``own`` lacks. Empty if it lacks none.
+
+    Also returns whether it has guessed a rename. Where there are more choices, the text is no valid Python.
+    """
+    entries, has_guess = [], False
     for class_name, fields in saved.items():
         if class_name not in own or fields.get(KIND) == "enum":
             continue
         removed = [name for name in fields if name not in own[class_name]]
-        added = [name for name in own[class_name] if name not in fields]
-        new = json_text(added[0]) if len(removed) == len(added) == 1 else "None"
+        added = [json_text(name) for name in own[class_name] if name not in fields]
+        if len(removed) == len(added) == 1:
+            new, has_guess = added[0], True
+        else:
+            new = f"<{', '.join(added)} or None>" if added else "None"
         entries += [f"{json_text(f'{class_name}.{name}')}: {new}" for name in removed]
-    return f"{{{', '.join(entries)}}}" if entries else ""
+    return f"{{{', '.join(entries)}}}" if entries else "", has_guess
+
+
+def unmatched_names(saved: Shape, migrations: Iterable[object]) -> list[str]:
+    """Returns the entries that name no field. It stops at the first function, which may add any field."""
+    unmatched = []
+    for migration in migrations:
+        if not isinstance(migration, Mapping):
+            break
+        names = {f"{class_name}.{name}" for class_name, fields in saved.items() for name in fields}
+        unmatched += [old for old in migration if old not in names]
+        saved = Renames([migration]).shape(saved)
+    return unmatched

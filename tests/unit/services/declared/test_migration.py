@@ -95,7 +95,7 @@ def test_new_fields_get_their_defaults():
     ("cls", "words"),
     [
         (product(("price", int), ("held", int, 0)), r"self.value\[0\].reserved is in the saved state"),
-        (product(("price", Decimal), ("reserved", int)), "price is declared as Decimal, but has a int"),
+        (product(("price", Decimal), ("reserved", int)), "price is declared as Decimal, but has an int"),
         (product(("price", int), ("reserved", int), ("sku", str)), "sku is new"),
         (
             product(("price", int), ("reserved", int), ("sku", str, field(default_factory=len))),
@@ -356,7 +356,7 @@ def test_a_shared_container_is_checked_once():
 def test_each_owner_of_a_shared_container_checks_it_by_its_own_annotation():
     numbers = list(range(20))
     data = dump_of(tuple[list[int], list[int]], (numbers, numbers))
-    with pytest.raises(MachineFailed, match="has a int"):
+    with pytest.raises(MachineFailed, match="has an int"):
         migrated(data, tuple[list[int], list[str]])
 
 

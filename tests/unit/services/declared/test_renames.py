@@ -120,6 +120,30 @@ def test_the_refusal_prints_the_line_that_lets_the_code_start(fields, line):
     assert "make" in vars(load(later(cls, eval(line)[2]), JOBS).value[0]).values()
 
 
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        (
+            [("script", str, ""), ("most", int, 0)],
+            '"Job.command": <"(script|most)", "(script|most)" or None>',
+        ),
+        ([("script", str, "")], '"Job.limit": <"script" or None>'),
+        ([("command", str), ("note", str, "")], '"Job.limit": "note".*only a guess.*write None'),
+    ],
+)
+def test_the_refusal_suggests_no_deletion_if_the_class_gains_a_field(fields, words):
+    with pytest.raises(MachineFailed, match=words) as refusal:
+        load(version(1, {"value": list[job(*fields)]}), JOBS)
+    assert ": None" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(("old", "new"), [("Jobs.command", "script"), ("Job.script", "command")])
+def test_the_refusal_names_the_entries_that_match_nothing(old, new):
+    cls = job(("script", str, ""), ("most", int, 0))
+    with pytest.raises(MachineFailed, match=f"match no saved field: '{old}'\\. "):
+        load(later(cls, {"Job.limit": "top"}, {old: new, "Job.top": "most"}), JOBS)
+
+
 def test_a_rename_needs_no_conversion_but_gives_the_same_state():
     class Pair2(NamedTuple):
         right: Any
