@@ -44,7 +44,8 @@ def check_start(directory: DataDirectory, hosting: Hosting) -> None:
         raise ConfigError(
             f"the data directory {directory.path} needs version {identity.machine_version} of the state machine, but "
             f"{type(hosting.machine).__qualname__} is version {hosting.code_version}. Install the newer code. "
-            "To go back, restore a backup from before the upgrade"
+            "To go back without losing writes, give the older code a higher version and a reverse migration "
+            "(docs/services/change.md#go-back). Otherwise restore a backup from before the upgrade"
         )
 
 

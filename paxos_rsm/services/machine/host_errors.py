@@ -4,13 +4,14 @@ The first kind fails only the call. The second kind stops the member, because it
 """
 
 import errno
-import sys
+import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dis import opmap
 from typing import TypeVar
 
+from paxos_rsm.machines.user_code.programs.libraries import INSTALLATION, STANDARD_LIBRARY
 from paxos_rsm.util.running import RUNNING
 
 T = TypeVar("T")
@@ -57,8 +58,8 @@ def _is_raised_outside_python(error: BaseException) -> bool:
         last = last.tb_next
     if last is None or last.tb_frame.f_code.co_code[last.tb_lasti] != opmap["RAISE_VARARGS"]:
         return False
-    package = str(last.tb_frame.f_globals.get("__name__")).partition(".")[0]
-    return package not in sys.stdlib_module_names
+    path = last.tb_frame.f_code.co_filename  # the user's module may have the name of one of Python's
+    return re.match(INSTALLATION, path) is not None or not path.startswith((STANDARD_LIBRARY, "<frozen "))
 
 
 def on_new_stack(function: Callable[[], T]) -> T:

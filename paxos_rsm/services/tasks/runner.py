@@ -18,7 +18,7 @@ from functools import partial
 from paxos_rsm.calls.embedded_client import EmbeddedClient
 from paxos_rsm.errors import ClientError, RequestTooLarge
 from paxos_rsm.net.builtin.codes import StatusError
-from paxos_rsm.services.machine.scheduling.queues import INTERRUPTED, QueuedCall
+from paxos_rsm.services.machine.scheduling.queues import FAILING_ATTEMPTS, INTERRUPTED, QueuedCall
 from paxos_rsm.services.machine.scheduling.schedule import CallSchedule
 from paxos_rsm.services.machine.service_machine import ServiceMachine, local_state_of, parts_of
 from paxos_rsm.services.tasks.attempt import TaskAttempt, TaskClass
@@ -39,6 +39,8 @@ STALE_MS = 1000
 """An attempt that arrives this many milliseconds after its hold is dropped. Another member may have done the work."""
 INTERRUPTION_S = 0.5
 """Seconds after its grace period for which a stopping member tries to log that its attempts are interrupted."""
+REPRIEVE_S = 15
+"""Seconds after a member's start in which a suspect that keeps failing waits. The operator can remove it meanwhile."""
 AFTER_INTERRUPTION = (
     "attempt %d of the task %s with the ID %s begins, because the member of the previous one has stopped. If members "
     "keep crashing after this line, the task may be the cause (docs/operate/runbook.md#scheduled-calls-are-stuck)"
@@ -92,6 +94,7 @@ class TaskRunner:
         self._busy_keys: Counter[Hashable] = Counter()
         self._suspect: Hashable = None
         """The key of the suspect that a Start has admitted, until a later Start."""
+        self._started_at = self._loop.time()
         self._leads = False
         self._is_starting = False
         self._is_stopping = False
@@ -135,7 +138,7 @@ class TaskRunner:
             self._check_in(RETRY_S)
             return
         suspects = self._schedule.queues(self._machine).suspects[self._task.method.name]
-        must_suspects_wait = bool(suspects) and any(each.runs_suspect() for each in self._runners)
+        must_suspects_wait = bool(suspects) and self._must_suspects_wait(suspects)
         if must_suspects_wait:
             self._check_in(CHECK_S_MAX)
         first = self._first_call(skipped=suspects if must_suspects_wait else ())
@@ -146,6 +149,14 @@ class TaskRunner:
             self._check_in(min(wait_s, CHECK_S_MAX))
         else:
             self._start(free_places, first.key, suspects)
+
+    def _must_suspects_wait(self, suspects: set[Hashable]) -> bool:
+        if any(each.runs_suspect() for each in self._runners):
+            return True
+        if self._loop.time() >= self._started_at + REPRIEVE_S:
+            return False
+        calls = self._schedule.queues(self._machine).calls[self._task.method.name]
+        return any(calls[key]["attempts"] >= FAILING_ATTEMPTS for key in suspects)
 
     def _would_delay_pause(self) -> bool:
         if not self._replica.wants_pause:

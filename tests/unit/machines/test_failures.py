@@ -68,7 +68,7 @@ def test_a_failed_timer_names_next_deadline_ms(due_ms):
 
 
 def test_a_fatal_error_names_the_method_of_a_service():
-    sessions = SessionMachine(till := Till(raising(OSError())), decode_frame)
+    sessions = SessionMachine(till := Till(raising(OSError(5, "planted"))), decode_frame)
     sessions.apply_slot(1, [timeouts_frame(notice_of(till)), register_frame(1, 1000)])
     with pytest.raises(MachineFailed, match="`Add`"):
         sessions.apply_slot(2, [commands_frame(1 << 16 | 1, 1, 1, [call_of(ADD)])])

@@ -10,6 +10,7 @@ IMPORTS = "import datetime, errno, gzip, os, socket, zoneinfo\nself.count += 1\n
 ORDINARY = [
     "raise PermissionError('only the owner may')",
     "raise TimeoutError('the offer has expired')",
+    "exec('raise TimeoutError', {'__name__': 'sched'})",
     "datetime.datetime.fromtimestamp(1_700_000_000 * 10**9, datetime.UTC)",
     "zoneinfo.ZoneInfo('America')",
     "zoneinfo.ZoneInfo('x' * 5000)",

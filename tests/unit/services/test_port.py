@@ -160,7 +160,7 @@ async def test_an_unsent_command_becomes_unavailable_without_a_leader_whatever_i
 async def test_a_fatal_error_stops_the_member_only_in_a_command():
     outcomes = []
     with pytest.raises(MachineFailed, match="OSError"):
-        async with staged(Till(raising(OSError))) as stage:
+        async with staged(Till(raising(OSError(5, "planted")))) as stage:
             outcomes += [await call(stage, GET), await call(stage, GET), await call(stage, ADD, key="k")]
     assert outcomes == ["UNKNOWN", "UNKNOWN", "UNAVAILABLE"]
 
@@ -196,7 +196,7 @@ async def test_no_caller_gets_the_text_of_a_fatal_error_in_a_command():
     errors = []
 
     async def call_in_every_way():
-        async with staged(Till(raising(OSError("pin-4711")))) as stage, stage.client() as client:
+        async with staged(Till(raising(OSError(5, "pin-4711")))) as stage, stage.client() as client:
             await client.query(call_of(ADD))
             commands = (
                 stage.channel.unary(ADD, b""),

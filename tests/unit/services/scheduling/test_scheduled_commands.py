@@ -217,7 +217,7 @@ def test_a_batch_with_a_failure_grows_to_a_quarter_of_the_backlog():
         f"self.run.schedule('1 / 0'), [self.note.schedule('a') for self in [self] for _ in range({8 * BATCH_CALLS})]"
     )
     log.advance(0)
-    assert len(log.machine.seen) == 2 * BATCH_CALLS - 1
+    assert len(log.machine.seen) == 2 * BATCH_CALLS
 
 
 def test_a_slot_undoes_only_one_batch(caplog):

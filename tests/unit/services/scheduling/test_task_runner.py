@@ -7,7 +7,9 @@ import pytest
 
 from paxos_rsm.grpcio import task
 from paxos_rsm.machines.upgrade import ServicePhase
+from paxos_rsm.services.machine.scheduling.queues import FAILING_ATTEMPTS
 from paxos_rsm.services.machine.service_machine import local_state_of, parts_of
+from paxos_rsm.services.tasks.runner import REPRIEVE_S
 from tests.stage import simulated, staged_cluster, until
 from tests.support.planner import TIMEOUT_MS, Planner
 from tests.support.rollouts import Members, phase
@@ -204,6 +206,19 @@ async def test_the_suspects_of_different_tasks_take_turns_too():
         workers.end(4)
         await workers.reach(6)
         assert {each.task.method.name for each in workers.begun[4:]} == {"send", "ping"}
+
+
+async def test_a_call_that_keeps_crashing_its_member_leaves_time_to_remove_it():
+    async with cluster(1) as (members, workers):
+        await do(members[0], "self.send.schedule('a')")
+        for begun in range(1, FAILING_ATTEMPTS + 1):
+            await workers.reach(begun)
+            await members.kill(0)
+            await asyncio.sleep(2 * TIMEOUT_S + 10)
+            await members.start(0, workers.release())
+        await asyncio.sleep(REPRIEVE_S - 3)
+        assert len(workers.begun) == FAILING_ATTEMPTS
+        await workers.reach(FAILING_ATTEMPTS + 1)
 
 
 async def test_a_pause_that_waits_admits_the_attempts_that_end_earlier():
