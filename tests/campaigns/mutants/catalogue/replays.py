@@ -51,7 +51,7 @@ REPLAYS = (
         new="[len(weights)]",
         rule=RULE,
         why="members with a changed setting outvote the one that has answered the caller",
-        program="replays",
+        tests=(f"{VOTES}::test_standing_results",),
     ),
     Mutant(
         name="contradicting-state-copied",
