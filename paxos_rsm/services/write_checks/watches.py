@@ -149,6 +149,10 @@ class CommandWatch(WriteWatch):
         watches.discard(self)
 
     def note_write(self, target: object, site: Site) -> None:
+        if (
+            RUNNING.request is None
+        ):  # the user's code has run beside the method, as in a filter of log records
+            return
         if self._targets is None:
             self._site = site
             self._stop()
@@ -157,6 +161,8 @@ class CommandWatch(WriteWatch):
             self._targets.append(target)
 
     def note_possible_write(self, site: Site) -> None:
+        if RUNNING.request is None:
+            return
         self._site = self._site or site
         if self._targets is None:
             self._stop()

@@ -35,12 +35,12 @@ def test_a_deposit_is_reported_once():
     assert call.args[0].get_header("Idempotency-key")
 """
 LOST_AWAIT = """
-class Careless(ported.Bank):
-    async def store(self, request):
-        self.cents[request.name] = request.cents
+async def store(cents, request):
+    cents[request.name] = request.cents
 
+class Careless(ported.Bank):
     def Deposit(self, request, context):
-        self.store(request)
+        store(self.cents, request)
         return pb.Account()
 
 def test_deposit():

@@ -293,6 +293,35 @@ def reader(tmp_path):
         yield reader
 
 
+REFUSING_TEST = """
+import grpc, pytest
+from bank import Bank
+from bank_pb2 import DepositRequest
+from bank_pb2_grpc import BankStub
+from paxos_rsm.testing import ServiceTester
+from refusals import Refused, refusing
+
+class Strict(Bank):
+    @refusing
+    def Deposit(self, request, context):
+        raise Refused("closed")
+
+def test_refusal():
+    with pytest.raises(grpc.RpcError) as caught:
+        BankStub(ServiceTester(Strict).channel()).Deposit(DepositRequest())
+    assert caught.value.code() == grpc.StatusCode.FAILED_PRECONDITION
+"""
+
+
+def test_the_guides_decorator_refuses_without_an_undo(reader):
+    (reader.folder / "test_refusing.py").write_text(REFUSING_TEST)
+    reader.run("python -m grpc_tools.protoc -I . --python_out=. --grpc_python_out=. bank.proto")
+    code, printed = reader.run(
+        "python -B -m pytest -q -W error::paxos_rsm.testing.DeterminismWarning test_refusing.py"
+    )
+    assert code == 0, printed
+
+
 def test_a_local_cluster_keeps_its_data_through_a_change_of_the_proto(reader):
     reader.start_cluster("paxos-rsm cluster --machine bank:Bank")
     reader.type("paxos-rsm call Bank Deposit name=ann cents=5")
