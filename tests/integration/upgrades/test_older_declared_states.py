@@ -19,7 +19,8 @@ from tests.integration.waiting import eventually, same_state
 declared = archives(DECLARED_ARCHIVE, record_declared)
 paused = archives(PAUSED_ARCHIVE, record_paused)
 
-MACHINES = {"version-1": VERSION_1, "migrated": VERSION_2, "version-2": VERSION_2}
+DEPLOYED = "tests.compatibility.declared.deployed:Museum"
+MACHINES = {"version-1": VERSION_1, "migrated": DEPLOYED, "version-2": VERSION_2}
 GUESTS = {
     "version-1": ["ann 5 euros", "bob 5 euros", "eve 5 euros"],
     "migrated": ["ann 500 cents", "bob 500 cents", "eve 750 cents"],
@@ -59,7 +60,7 @@ def test_a_state_loads_and_is_dumped_to_the_same_bytes(start, declared, state, s
 
 @pytest.mark.parametrize("source", ["stopped", "version-1.db"], ids=["directory", "backup"])
 def test_a_migration_gives_the_same_values_ids_and_time(start, declared, source):
-    check_state(start(declared / source, VERSION_2), declared, "migrated")
+    check_state(start(declared / source, DEPLOYED), declared, "migrated")
 
 
 def test_a_migration_keeps_the_attributes_that_it_does_not_touch(declared):
