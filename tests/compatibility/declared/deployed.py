@@ -5,3 +5,4 @@ from tests.compatibility.declared import version_2
 
 class Museum(version_2.Museum):
     keep_changes_on_abort = ()
+    __annotations__ = version_2.Museum.__annotations__  # `Describe` lists these
