@@ -17,6 +17,8 @@ from paxos_rsm.services.messages.calls import SUCCESS_PREFIX
 
 OWED_UNDOS = 3
 """The undos whose rest a method may owe before all its callers wait."""
+RELEASE_S = 1
+"""Seconds after the last rest in which the commands are still sorted, because those that have waited leave then."""
 _TURNS = {True: 0, None: 1, False: 2}
 """By the earlier outcome of a request."""
 
@@ -49,6 +51,7 @@ class RestingMethods:
         now = self._local.clock()
         if self._rests.end_at - now <= OWED_S_MAX:
             self._blamed.clear()
+        if now >= self._rests.end_at + RELEASE_S:
             return unsent.items()
         longest_wait_s = self._longest_wait_s()
         ready = [each for each in unsent.items() if not self._must_wait(each[0], now, longest_wait_s)]

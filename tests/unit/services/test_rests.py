@@ -56,6 +56,12 @@ def test_the_connection_that_has_caused_an_undo_waits_four_times_as_long(port):
     assert port.ready(unsent) == ["bad", "good"]
 
 
+def test_at_the_end_of_a_rest_a_failing_request_does_not_defer_a_new_one(port):
+    port.fail("shared")
+    port.now += 4
+    assert port.ready([port.call("failing", FAILING), port.call("new")]) == ["new", "failing"]
+
+
 def test_new_connections_do_not_escape_the_rest_and_other_methods_never_wait(port):
     for connection in range(4):
         port.fail(connection)
