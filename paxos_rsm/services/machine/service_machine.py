@@ -91,7 +91,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     fatal_errors: tuple[type[Exception], ...] = HOST_ERRORS
     """Exceptions that other members may not meet. In a command, they stop this member, as in any raw machine.
 
-    The default spares those that a request causes on every host, such as your own ``raise PermissionError``.
+    By default, an error that every member raises is not fatal, such as your own ``raise PermissionError``.
     """
     undo_exceptions: bool = True
     """Whether exceptions and aborts undo the changes to a declared state. Each undo costs a load of the state."""
@@ -133,7 +133,7 @@ class ServiceMachine(SimpleTimedMachine, PausingStateMachine, SeededStateMachine
     state_classes: Collection[type]
     """Classes in the state that no annotation names, such as subclasses. The lists of all base classes count."""
     migrations: Mapping[int, Callable[[Any], dict[str, Any]] | Mapping[str, str | None]]
-    """By version, how to convert a state from before that version. The highest one raises ``code_version``.
+    """Maps each version to the conversion of an older state. The highest key raises ``code_version``.
 
     A dict such as ``{"Job.command": "script", "self.limit": None}`` renames or drops fields. A function gets a dict of
     the attributes, and returns one.

@@ -1,6 +1,6 @@
 """Gives protobuf's maps an order in the steps and queries of a service (terms of format 4).
 
-By itself, each process iterates and serializes a map in another order. Protobuf has no setting for that, so this module
+The order in which a map is iterated and serialized differs by process. Protobuf has no setting for that, so this module
 replaces methods of its classes. All other code, and steps under earlier terms, get the original behaviour.
 """
 

@@ -41,8 +41,11 @@ def loose(value: Any) -> Any:
 
 def stored_loose_value(declaration: StateDeclaration, service: object) -> TypeError | None:
     """Returns the error for the step that has just ended, if any."""
-    values, LOOSE.values = [object(), *(LOOSE.values or {}).values()], None
-    # The counts only spare the search. A value that has no more references than the first cannot be stored.
+    # The first object is a baseline. A value with no more references than that is not stored, and needs no search.
+    values = [object()]
+    if LOOSE.values is not None:
+        values += LOOSE.values.values()
+    LOOSE.values = None
     counts = list(map(sys.getrefcount, values))
     in_use = [value for value, count in zip(values, counts, strict=True) if count > counts[0]]
     fields = list(filter(is_field, in_use))

@@ -269,7 +269,8 @@ class _FunctionRewriter:
         elif not self._is_harmless(node, name, known):
             self._check_call(node, new, name)
         if isinstance(callee, ast.Attribute) and callee.end_lineno not in (None, node.lineno):
-            new.lineno, new.col_offset = callee.end_lineno or 0, 0  # Python shows the line of a method's name
+            new.lineno = callee.end_lineno or 0  # Python shows the line of a method's name
+            new.col_offset = 0
         return _hook(LOOSE_VALUES, "loose", node, new) if name == "defaultdict" else new
 
     def _is_harmless(self, node: ast.Call, name: str, known: object) -> bool:

@@ -149,7 +149,8 @@ def _pop(real: Any) -> Any:
     members = real.__self__
     popping = _popping.get(None)
     if popping is None:
-        _popping.set(popping := {})
+        popping = {}
+        _popping.set(popping)
     if not members:
         return real()  # raises KeyError
     if id(members) in popping:

@@ -137,7 +137,7 @@ class ReplicaHandle:
 
     @property
     def wants_pause(self) -> bool:
-        """Whether this member would pause the service, were it not for work of its own."""
+        """Whether this member wants to pause the service once its running tasks have ended."""
         return self._replica.policy.wants_pause
 
     def delay_pauses_while(self, task: str, is_busy: Callable[[], bool]) -> None:

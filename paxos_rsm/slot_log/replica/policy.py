@@ -85,7 +85,7 @@ class Policy:
 
     @property
     def wants_pause(self) -> bool:
-        """Whether this member would pause the service, were it not for work of its own."""
+        """Whether this member wants to pause the service once its running tasks have ended."""
         return False
 
     @property
