@@ -85,9 +85,10 @@ def announced(machine, lowest):
     if not isinstance(timeout, NewForm):
         assert timeout == Timeout(VERSION, machine.cluster_version)
         return None
-    version = servicer_pb2.ServiceTerms.FromString(timeout.form).code_version
+    terms = servicer_pb2.ServiceTerms.FromString(timeout.form)
     assert timeout == Timeout(VERSION, lowest)
-    return version
+    assert timeout.form == encoded(terms.code_version, 2)
+    return terms.code_version
 
 
 def announcing(machine):
