@@ -1,10 +1,11 @@
-"""Refuses a class whose replicated code names one of its coroutines. Nothing could await it, so it would never run.
+"""Refuses a class whose replicated code names a coroutine function. Nothing could await it, so it would never run.
 
 Tasks and methods with ``@not_replicated`` may use ``asyncio.run``, and so may the helpers that only they use.
 """
 
 import dis
 from collections.abc import Collection, Iterable, Mapping
+from inspect import iscoroutinefunction
 from itertools import pairwise
 from types import CodeType
 
@@ -26,14 +27,15 @@ def lost_await(cls: type, machine_class: type, schema: ServiceSchema) -> tuple[s
     in_threads = {name for name, each in marked.items() if each.is_task}
     in_threads |= {each.name for each in schema.unreplicated.values()}
     coroutines = {name for name, each in attributes.items() if wraps_coroutine(each)} - in_threads
-    if not coroutines:
+    in_modules = {name: _global_coroutines(each) for name, each in attributes.items()}
+    if not coroutines and not any(in_modules.values()):
         return None
 
     uses = {name: _names_in(each) for name, each in attributes.items() if name not in coroutines}
     entries = {*HOOKS, *marked, *(each.name for each in schema.served.values())} - in_threads
     of_threads = _reached(uses, in_threads, avoided=entries)
     for name in sorted(_reached(uses, uses.keys() - of_threads, avoided=in_threads)):
-        if used := uses[name] & coroutines:
+        if used := (uses[name] & coroutines) | in_modules[name]:
             return name, min(used)
     return None
 
@@ -46,6 +48,21 @@ def _reached(uses: Mapping[str, set[str]], first: Iterable[str], avoided: Collec
             reached.add(name)
             waiting += uses[name]
     return reached
+
+
+def _global_coroutines(attribute: object) -> set[str]:
+    """Returns the coroutine functions that it names, and that its module has defined or imported."""
+    return {
+        name
+        for function in functions_in(attribute)
+        for name in _globals_in(plain_code(function))
+        if iscoroutinefunction(function.__globals__.get(name))
+    }
+
+
+def _globals_in(code: CodeType) -> set[str]:
+    inner = [_globals_in(each) for each in code.co_consts if isinstance(each, CodeType)]
+    return {each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL"}.union(*inner)
 
 
 def _names_in(attribute: object) -> set[str]:

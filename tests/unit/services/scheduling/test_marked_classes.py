@@ -37,6 +37,9 @@ def bare(function):
     return wrapper
 
 
+async def book_seat(): ...
+
+
 class Timed:
     def __init__(self, function):
         update_wrapper(self, function)
@@ -60,6 +63,8 @@ class Timed:
         ("@scheduled; @bare; async def work(self): ...", "async"),
         ("async def book(self): ...; def DoOther(self, *_): self.book()", "DoOther uses book"),
         ("@traced; async def book(self): ...; def each(self): [self.book() for _ in 'a']", "each uses book"),
+        ("def DoOther(self, *_): book_seat()", "DoOther uses book_seat"),
+        ("@traced; def each(self): [book_seat() for _ in 'a']", "each uses book_seat"),
         ("async def book(self): ...; @classmethod; def each(cls): cls.book(1)", "each uses book"),
         (
             "async def book(self): ...; @scheduled; def work(self): self.book();"
@@ -111,7 +116,7 @@ def test_a_field_may_have_the_name_of_a_coroutine():
 def test_tasks_and_their_helpers_may_run_a_coroutine():
     cls = service(
         "async def load_page(self): ...; def fetch(self): __import__('asyncio').run(self.load_page());"
-        "@task(timeout=1); def pay(self, call): self.fetch(), self.load_page;"
+        "@task(timeout=1); def pay(self, call): self.fetch(), self.load_page, book_seat;"
         "def DoOther(self, *_): self.pay.schedule(); async def take(self): ..."
     )
     assert cls().seen == []
