@@ -99,6 +99,11 @@ def hook_of(cls: Any) -> Any:
     return None if MISSING in init_vars else methodcaller("__post_init__", *init_vars)
 
 
+def is_named_subclass(other: type, cls: type) -> bool:
+    """Whether ``other`` is a subclass with another name. pydantic's ``Box[int]`` has the name of its base."""
+    return issubclass(other, cls) and other.__name__.partition("[")[0] != cls.__name__.partition("[")[0]
+
+
 def can_replace(cls: Any, other: Any) -> bool:
     """Whether an instance of ``other`` can be encoded as a ``cls`` without losing data or behaviour.
 

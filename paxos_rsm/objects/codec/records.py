@@ -29,6 +29,7 @@ from paxos_rsm.objects.codec.instances import (
     hook_of,
     instance_with,
     is_frozen,
+    is_named_subclass,
     is_record,
 )
 from paxos_rsm.objects.codec.json_places import JsonPlace, WrongJson, with_floats
@@ -263,7 +264,8 @@ class RecordNode(TypeNode):
                     raise
                 except Exception as error:  # of the constructor
                     raise WrongValue(str(error), f"the constructor of {self.name} failed") from None
-            if can_replace(self.cls, type(value)):
+            loses_its_class = writing.is_argument and is_named_subclass(type(value), self.cls)
+            if not loses_its_class and can_replace(self.cls, type(value)):
                 return value
         if isinstance(value, self.cls):
             name = type(value).__name__

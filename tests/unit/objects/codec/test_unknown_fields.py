@@ -1,7 +1,7 @@
 """A server refuses an argument with a field that it would drop, unless that field has its default or is retired."""
 
 from dataclasses import dataclass, field, make_dataclass
-from typing import NamedTuple, NotRequired, TypedDict
+from typing import Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
 import attrs
 import msgspec
@@ -90,6 +90,34 @@ def test_a_nested_record_is_checked(declare, wrap):
     with pytest.raises(InvalidArgument, match=r"Parcel\.notes"):
         send(machine, declare(New), wrap(New("a", notes=["fragile"])))
     assert "'a'" in send(machine, declare(New), wrap(New("a")))
+
+
+@pytest.mark.parametrize("base", [New, NewModel, NewAttrs, NewStruct, Parcel])
+@pytest.mark.parametrize(
+    ("declare", "wrap"),
+    [
+        (lambda cls: cls, lambda parcel: parcel),
+        (lambda cls: cls | None, lambda parcel: parcel),
+        (lambda cls: list[cls], lambda parcel: [parcel] * ROWS_MIN),
+    ],
+)
+def test_an_argument_of_an_unlisted_subclass_is_refused_although_it_adds_nothing(base, declare, wrap):
+    class Returned(base):
+        pass
+
+    machine = with_effects(depot(declare(base)))
+    with pytest.raises(InvalidArgument, match="subclass"):
+        send(machine, declare(base), wrap(Returned(street="a")))
+    assert machine.object.calls == 0
+
+
+def test_a_generic_model_may_be_sent_with_its_parameter():
+    item = TypeVar("item")
+
+    class Crate(pydantic.BaseModel, Generic[item]):
+        content: item
+
+    assert "7" in send(with_effects(depot(Crate)), Crate, Crate[int](content=7))
 
 
 def test_a_retired_field_is_dropped():
