@@ -111,6 +111,11 @@ class AuthService:
         is_new = isinstance(request, access_pb2.AuthUserAddRequest)
         if not is_new and not isinstance(request, access_pb2.AuthUserChangePasswordRequest):
             return
+        if request.hashedPassword and not request.password:
+            raise StatusError(
+                StatusCode.INVALID_ARGUMENT,
+                "paxos_rsm: hashedPassword is not supported; send password instead",
+            )
         password, request.password, request.hashedPassword = request.password, "", ""
         # As in etcd, a user may be created with an empty password, but a password that is changed to an empty one
         # matches nothing.

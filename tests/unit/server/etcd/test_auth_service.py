@@ -125,6 +125,15 @@ async def test_revoking_a_permission_and_changing_a_password_take_effect_at_once
     await guarded.log_in("ann", "new")
 
 
+@pytest.mark.parametrize("change", ["UserChangePassword name: 'ann'", "UserAdd name: 'new'"])
+async def test_a_hash_instead_of_a_password_is_refused(guarded, change):
+    code, message = await guarded.refusal(f"Auth/{change} hashedPassword: 'abc'", "root")
+    assert code == StatusCode.INVALID_ARGUMENT
+    assert "hashedPassword" in message
+    await guarded.log_in("ann", "pw")
+    assert await guarded.refusal("Auth/Authenticate name: 'new' password: ''") == FAILED
+
+
 async def test_a_login_waits_for_a_leader_even_if_its_watch_does_not(guarded):
     await guarded.stage.set_leader(False)
     options = {"metadata": [("hasleader", "true")], "token": "root"}
