@@ -92,6 +92,10 @@ class Hosting:
     def code_version(self) -> int:
         return version_in(self.interfaces.versions)
 
+    def version_in_backup(self, cluster_version: int) -> int:
+        """Returns the version that a backup's head demands. Only the state of a raw machine may lack its version."""
+        return cluster_version if self.kind is MachineKind.RAW and cluster_version > FIRST_VERSION else 0
+
     @cached_property
     def source_hash(self) -> str:
         """The start reads this, because an installation may replace the files later."""

@@ -24,10 +24,15 @@ def has_entries(directory: DataDirectory) -> bool:
 
 def check_start(directory: DataDirectory, hosting: Hosting) -> None:
     """Raises ConfigError if the machine must not replay the log of this directory."""
-    if not has_entries(directory):
-        return
-    identity = directory.identity
-    kind = identity.machine_kind
+    if has_entries(directory):
+        _check_kind(directory, hosting)
+        _check_version(directory, hosting)
+    elif directory.identity.restored_from and hosting.kind is MachineKind.RAW:
+        _check_version(directory, hosting)  # that of the backup
+
+
+def _check_kind(directory: DataDirectory, hosting: Hosting) -> None:
+    kind = directory.identity.machine_kind
     evidence = ""
     # With a snapshot, the record may come from a mistaken start that failed to load it.
     if not kind and directory.snapshots.newest() is None:
@@ -40,6 +45,10 @@ def check_start(directory: DataDirectory, hosting: Hosting) -> None:
             f"the data directory {directory.path} belongs to {describe_kind(kind)}, but this server runs "
             f"{describe_kind(hosting.kind)}. Start it with the state machine that wrote the data{evidence}"
         )
+
+
+def _check_version(directory: DataDirectory, hosting: Hosting) -> None:
+    identity = directory.identity
     if hosting.code_version < identity.machine_version:
         raise ConfigError(
             f"the data directory {directory.path} needs version {identity.machine_version} of the state machine, but "

@@ -2,6 +2,7 @@
 
 import os
 import secrets
+from dataclasses import replace
 from pathlib import Path
 
 from paxos_rsm.errors import ConfigError, DirectoryUnusable, SnapshotDamaged
@@ -106,6 +107,6 @@ class StoredLog:
         """Describes a backup of this cluster. Its lineage lets running clients follow a restore."""
         me = self.directory.identity
         ancestors = handed_down(me.ancestors, me.incarnation)
-        return BackupHead(
-            0, me.cluster_id, me.member_id, slot, 0, hosting_of(machine).name, ancestors=ancestors
-        )
+        hosting = hosting_of(machine)
+        head = BackupHead(0, me.cluster_id, me.member_id, slot, 0, hosting.name, ancestors=ancestors)
+        return replace(head, machine_version=hosting.version_in_backup(me.machine_version))

@@ -385,6 +385,7 @@ class MaintenanceService:
                 keys,
                 ancestors=self._ancestor_ids(),
                 incarnations=tuple(node & 0xFFFF_FFFF for node in members),
+                machine_version=self._hosting.version_in_backup(self._replica.state.cluster_version),
             )
         )
         end = END + padding(state_bytes)

@@ -39,6 +39,7 @@ _VERSION = 2
 _READABLE = (1, _VERSION)
 _EXTENSIONS = "version"
 """The entry of the head that has newer fields. Earlier releases ignore this one, and refuse any other new one."""
+_EXTENDED = "ancestors", "incarnations", "machine_version"
 _READ_BYTES = 1 << 20
 _NAME_CHARS_MAX = 200
 _NUMBER_MAX = (1 << 64) - 1
@@ -64,6 +65,8 @@ class BackupHead:
     """Ids of the clusters that its cluster was restored or forced from."""
     incarnations: tuple[int, ...] = ()
     """The low 32 bits of some present and removed incarnations. A new cluster may have the same id."""
+    machine_version: int = 0
+    """The lowest ``code_version`` of a raw state machine that may load the state. 0 if unknown."""
 
     def continues(self, earlier: "BackupHead") -> bool:
         """Whether this is a later backup of the same cluster, as far as the heads show."""
@@ -88,7 +91,7 @@ def encode_head(head: BackupHead) -> bytes:
     """Encodes the first 512 bytes of a file. Drops incarnations, then ancestors, then name characters to fit."""
     entries: dict[str, Any] = {**asdict(head), "machine": head.machine[:_NAME_CHARS_MAX]}
     del entries["version"]
-    if extensions := {name: ids for name in ("ancestors", "incarnations") if (ids := entries.pop(name))}:
+    if extensions := {name: value for name in _EXTENDED if (value := entries.pop(name))}:
         entries[_EXTENSIONS] = extensions
     text = json.dumps(entries, ensure_ascii=True)
     if head.incarnations and len(text) >= _JSON_BYTES_MAX:
@@ -179,11 +182,18 @@ def decode_backup_head(data: bytes, path: str) -> BackupHead:
         entries = json.loads(rest)
         extensions = entries.pop(_EXTENSIONS, {})
         ancestors, incarnations = (tuple(extensions.get(name, ())) for name in ("ancestors", "incarnations"))
-        head = BackupHead(**entries, version=int(digits), ancestors=ancestors, incarnations=incarnations)
+        head = BackupHead(
+            **entries,
+            version=int(digits),
+            ancestors=ancestors,
+            incarnations=incarnations,
+            machine_version=extensions.get("machine_version", 0),
+        )
     except (ValueError, TypeError, AttributeError, RecursionError):
         raise damaged_backup(path, "its head cannot be read") from None
     numbers = (head.bytes, head.cluster_id, head.member_id, head.applied_slot, head.revision, head.keys or 0)
-    are_valid = all(type(n) is int and 0 <= n <= _NUMBER_MAX for n in (*numbers, *ancestors, *incarnations))
+    extended = (*ancestors, *incarnations, head.machine_version)
+    are_valid = all(type(n) is int and 0 <= n <= _NUMBER_MAX for n in (*numbers, *extended))
     if len(data) < HEAD_BYTES or not are_valid or type(head.machine) is not str:
         raise damaged_backup(path, "its head cannot be read")
     return head

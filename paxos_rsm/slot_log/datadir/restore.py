@@ -95,6 +95,7 @@ def restore_directory(
             draw_incarnation(draw_bits),
             restored_from=backup.sha256,
             ancestors=ancestors or (cluster_id,),
+            machine_version=backup.head.machine_version,
         )
 
     directory = os.path.abspath(path)

@@ -90,6 +90,24 @@ def test_any_state_machine_is_backed_up(new_cluster, tmp_path):
     assert f"--machine {machine}" in wrong["n1"].log()
 
 
+def test_older_code_does_not_start_on_the_backup_of_a_newer_raw_machine(new_cluster, tmp_path):
+    older, newer = "tests.support.tallies:Tally", "tests.support.tallies:SecondTally"
+    cluster = new_cluster(1, machine=newer)
+    cluster.start()
+    assert ask(cluster, "submit", "5").returncode == 0
+    file = saved(cluster, tmp_path / "b")
+    cluster.close()
+
+    again = new_cluster(1, machine=older)
+    (server,) = again
+    restore(again, server, file)
+    server.start()
+    assert "version 2" in ended_server(server).sentence
+    server.flags[server.flags.index(older)] = newer
+    again.start()
+    assert ask(again, "query", "").stdout.strip() == b"5"
+
+
 @long_only
 def test_a_damaged_restored_state_is_fetched_from_the_other_members(new_cluster, backup):
     cluster = new_cluster(3)
