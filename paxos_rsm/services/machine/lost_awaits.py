@@ -52,17 +52,18 @@ def _reached(uses: Mapping[str, set[str]], first: Iterable[str], avoided: Collec
 
 def _global_coroutines(attribute: object) -> set[str]:
     """Returns the coroutine functions that it names, and that its module has defined or imported."""
-    return {
-        name
-        for function in functions_in(attribute)
-        for name in _globals_in(plain_code(function))
-        if iscoroutinefunction(function.__globals__.get(name))
-    }
+    return set().union(
+        *(_coroutines_in(plain_code(each), each.__globals__) for each in functions_in(attribute))
+    )
 
 
-def _globals_in(code: CodeType) -> set[str]:
-    inner = [_globals_in(each) for each in code.co_consts if isinstance(each, CodeType)]
-    return {each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL"}.union(*inner)
+def _coroutines_in(code: CodeType, module: Mapping[str, object]) -> set[str]:
+    found = {name for name in code.co_names if iscoroutinefunction(module.get(name))}
+    if found:  # an attribute may have the same name
+        found &= {each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL"}
+    return found.union(
+        *(_coroutines_in(each, module) for each in code.co_consts if isinstance(each, CodeType))
+    )
 
 
 def _names_in(attribute: object) -> set[str]:

@@ -111,6 +111,7 @@ def test_a_decorator_below_the_mark_works():
 
 def test_a_field_may_have_the_name_of_a_coroutine():
     assert service("async def text(self): ...; def read(self, request): return request.text")().seen == []
+    assert service("def read(self, request): return request.book_seat")().seen == []
 
 
 def test_tasks_and_their_helpers_may_run_a_coroutine():
