@@ -75,6 +75,12 @@ def test_setup_adds_pip_and_leaves_nothing_for_other_targets_to_install(clone):
     assert installs(clone, "demo") == installs(clone, "test") == installs(clone, "build") == []
 
 
+def collected(clone, target):
+    command = make(clone, "-n", target, "PYTEST_WORKERS=1").splitlines()[-1]
+    words = shlex.split(command.partition("/pytest ")[2])
+    return re.findall(r"\S+::\w+", run_pytest(clone, "--collect-only", *words))
+
+
 def test_a_new_file_belongs_to_exactly_one_tier(clone):
     paths = [each.rstrip("/") for each in FAST_PATHS]
     fast = [each if each.endswith(".py") else f"{each}/test_new.py" for each in paths]
@@ -83,13 +89,18 @@ def test_a_new_file_belongs_to_exactly_one_tier(clone):
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
         (clone / name).write_text("import pytest\ndef test_a(): ...\n@pytest.mark.fast\ndef test_b(): ...\n")
 
-    def collected(target):
-        _, *words = shlex.split(make(clone, "-n", target, "PYTEST_WORKERS=1").splitlines()[-1])
-        return re.findall(r"\S+::\w+", run_pytest(clone, "--collect-only", *words))
-
     everything = sorted(f"{name}::test_{letter}" for name in fast + slow for letter in "ab")
-    assert sorted(collected("test") + collected("test-slow")) == everything
-    assert sorted(collected("test-lowest")) == sorted(collected("test-portable")) == everything
+    assert sorted(collected(clone, "test") + collected(clone, "test-slow")) == everything
+    assert sorted(collected(clone, "test-lowest")) == sorted(collected(clone, "test-portable")) == everything
+
+
+def test_ci_runs_a_slow_test_with_a_long_form_only_in_that_form(clone):
+    name = "tests/new/test_forms.py"
+    (clone / name).parent.mkdir(parents=True, exist_ok=True)
+    (clone / name).write_text("from tests.support.forms import short_or_long\ndef test_a(): ...\n")
+    (clone / "tests/new/test_plain.py").write_text("def test_b(): ...\n")
+    assert collected(clone, "test-slow") == ["tests/new/test_plain.py::test_b"]
+    assert collected(clone, "test-cases") == [f"{name}::test_a"]
 
 
 def test_make_test_neither_misses_nor_skips_a_fast_test(clone):
