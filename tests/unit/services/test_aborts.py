@@ -41,6 +41,7 @@ def random_body(rnd):
     return "\n".join([*parts, ending])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_no_abort_of_random_idioms_changes_a_running_or_a_restarted_member(tmp_path, seed):
     rnd = Random(seed)

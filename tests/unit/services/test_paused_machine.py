@@ -102,6 +102,7 @@ def test_the_format_of_a_pause_has_one_field_so_that_earlier_releases_stop_at_it
     assert ServiceTerms.FromString(terms.resuming_timeout().form) == ServiceTerms(resumed=running)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_a_slot_is_allowed_exactly_if_new_code_can_apply_it(seed):
     draw, old = Random(seed), old_machine()

@@ -466,6 +466,7 @@ def without_stamps(machine):
     return state | {"stamps": len(state["stamps"])}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_a_service_that_undoes_equals_one_that_never_got_the_failing_calls(seed, children, caplog):
     """The members of the first one have different undo logs, so they must also have equal times and random values."""

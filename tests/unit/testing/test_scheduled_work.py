@@ -153,6 +153,7 @@ def test_no_time_is_needed_for_a_chain_and_each_body_runs_once_with_real_clocks(
     assert all(at > 1e9 for _, _, at in ATTEMPTS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["note", "deliver"])
 def test_a_backlog_of_any_size_runs_in_order_at_its_time(method, monkeypatch):
     monkeypatch.setattr(advance, "CHAINED_CALLS_MAX", 1)
@@ -321,12 +322,14 @@ def test_a_long_advance_stops_at_a_late_exception(compare):
     assert (tester.machine.time_ms, tester.machine.count) == (500_000, 499)
 
 
+@pytest.mark.slow
 def test_a_long_advance_finds_a_late_difference():
     HOOKS["tick"] = COUNTER.__next__
     with pytest.raises(AssertionError, match="tick, two instances differ"):
         ServiceTester(Ticking, time_ms=0).advance(600)
 
 
+@pytest.mark.slow
 def test_many_pending_calls_cause_no_dump_without_a_comparison(dumps):
     tester = started("note 3000 3600", compare=False)
     dumps.clear()

@@ -92,6 +92,7 @@ def test_a_summary_counts_the_changes_that_it_omits():
     assert summary == "lost .a.a: 1; lost .b.b: 2; lost .c.c: 3; and 2 more"
 
 
+@pytest.mark.slow
 def test_like_changes_need_no_memory_beyond_the_parsed_dumps():
     old, new = (json.dumps({f"k{n}": [value] for n in range(5000)}).encode() for value in (1, 2))
 

@@ -238,6 +238,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_script_its_children_and_an_archive_have_the_program_of_the_module(tmp_path):
     write(tmp_path, {"shop.py": SPAWNING, "fees.py": ""})
     imported = printed_by(tmp_path, "-c", "import shop; shop.show()")

@@ -136,6 +136,7 @@ def calls_and_characters(tool, club, people):
     return pstats.Stats(profile).total_calls, sum(map(len, lines))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "tool", [show_all, show_expression, show_text, print_in_dev, print_new_links_in_dev, diff, diff_new_links]
 )

@@ -105,6 +105,7 @@ async def test_a_watch_of_one_key_does_not_skip_the_lost_revisions(stage, earlie
             assert (await watch.next(5)).revision == written.revision
 
 
+@pytest.mark.slow
 async def test_a_retention_by_count_does_not_count_the_skipped_revisions(simulated_loop):
     async with staged(auto_compaction_mode="revision", auto_compaction_retention="3") as stage:
         for _ in range(5):

@@ -61,6 +61,7 @@ def change(value, number):
         value.text += str(number)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("states", "cls", "version"),
     [
@@ -113,6 +114,7 @@ def grown_holder(**body):
     return type("Grown", (Versioned,), {"code_version": 2, "oldest_compatible_version": 2, **body})
 
 
+@pytest.mark.slow
 def test_added_fields_load_like_a_conversion_but_without_one():
     quick = grown_holder()
     converted = grown_holder(migrations={2: lambda state: state})

@@ -240,6 +240,7 @@ class Outdated(Depot):
         return Label(text=str(self.count))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cls", "words"), [(Undeclared, r"self\.boxes\[0\]\.typo"), (Outdated, "cached_property")]
 )

@@ -264,6 +264,7 @@ def test_no_call_is_lost_or_doubled_if_the_undo_does_not_work(caplog):
     assert (log.machine.seen, list(vars(log.machine)["note"])) == (list("abc"), ["b"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_random_calls_agree_with_a_model(seed):
     rnd, log = Random(seed), PlannerLog()
