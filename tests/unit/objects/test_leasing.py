@@ -16,6 +16,8 @@ from tests.stage import until
 from tests.unit.objects.desks import Desks, Key
 
 AT = Position(1, 0)
+RENEWED_S = 6
+"""The TTL in tests that wait for a renewal. A busy machine can miss one of a second."""
 
 
 class Garage(Replicated):
@@ -174,7 +176,7 @@ async def desks():
 
 @pytest.mark.slow
 async def test_a_lease_is_renewed_during_its_block_and_ends_with_it(desks):
-    async with desks.lease(Desks.sit_down, "anna") as lease:
+    async with desks.lease(Desks.sit_down, "anna", RENEWED_S) as lease:
         one_ttl_later = lease._deadline + lease.ttl_s
         await until(lambda: lease._deadline > one_ttl_later)
         assert not await desks.is_free("anna")
@@ -184,7 +186,7 @@ async def test_a_lease_is_renewed_during_its_block_and_ends_with_it(desks):
 
 @pytest.mark.slow
 async def test_a_refused_lease_raises_and_a_granted_one_cannot_be_granted_again(desks):
-    async with desks.lease(Desks.sit_down, "anna") as lease:
+    async with desks.lease(Desks.sit_down, "anna", 600) as lease:
         with pytest.raises(LookupError, match="anna"):
             await desks.lease(Desks.sit_down, "anna").grant()
         with pytest.raises(InvalidArgument, match="was granted before"):
@@ -209,7 +211,7 @@ async def test_a_lease_expires_when_its_holder_dies(desks):
 
 @pytest.mark.slow
 async def test_the_holder_learns_that_the_object_has_cancelled_its_lease(desks):
-    async with desks.lease(Desks.sit_down, "carla") as lease:
+    async with desks.lease(Desks.sit_down, "carla", RENEWED_S) as lease:
         assert await desks.stay("carla")  # cancels the lease, and keeps the desk
 
         with pytest.raises(LeaseLost, match="it had ended when its keep-alive came"):

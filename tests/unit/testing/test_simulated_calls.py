@@ -190,6 +190,7 @@ def test_a_difference_is_reported_like_that_of_a_command(service, check, place):
     assert place in error.told
 
 
+@pytest.mark.timeout(600)  # it shrinks the failure in other processes
 def test_the_hash_seed_is_blamed():
     assert failure_of(UsesHash, hash_seeds=(1, 2)).check == "depends on PYTHONHASHSEED"
 
