@@ -10,7 +10,7 @@ import struct
 import subprocess
 import sys
 import termios
-from itertools import takewhile
+from itertools import islice, takewhile
 from pathlib import Path
 
 import pytest
@@ -31,7 +31,9 @@ def test_a_watch_goes_on_when_its_server_dies(cluster):
         cluster.kill()
         cluster.start()
         printed(cluster, "del", "w/1")
-        assert watch.lines(5) == "DELETE\nw/1\na\nw/1\n\n"
+        # After a slow restart, the command also reports the outage.
+        events = (line for line in watch.output if not line.startswith(("Warning:", "Note:")))
+        assert "".join(islice(events, 5)) == "DELETE\nw/1\na\nw/1\n\n"
         assert watch.end() == 5  # interrupted
 
 
