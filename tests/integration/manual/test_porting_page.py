@@ -35,12 +35,13 @@ def test_a_deposit_is_reported_once():
     assert call.args[0].get_header("Idempotency-key")
 """
 LOST_AWAIT = """
-async def store(cents, request):
-    cents[request.name] = request.cents
+class Ledger:
+    async def store(self, cents, request):
+        cents[request.name] = request.cents
 
 class Careless(ported.Bank):
     def Deposit(self, request, context):
-        store(self.cents, request)
+        Ledger().store(self.cents, request)
         return pb.Account()
 
 def test_deposit():
