@@ -167,9 +167,14 @@ class TimerRequests:
         asked = self._asked.pop(message.request_id, None)
         if asked is None:
             return
+
+        def on_applied(applied: Slot | None) -> None:
+            """Without the slot, the caller would check the timers and the rights against an older state."""
+            asked.done(None if applied is None else message.remaining_ms)
+
         if message.is_final and asked.done_early and message.index > self._machine.applied_slot:
             asked.done_early(message.remaining_ms)
         elif message.index:
-            self._reads.add_granted(message.index, lambda _slot: asked.done(message.remaining_ms))
+            self._reads.add_granted(message.index, on_applied)
         else:
             asked.done(None)

@@ -61,4 +61,16 @@ REGRESSIONS = (
             "::test_a_catch_up_that_begins_before_the_round_trip_is_measured_fills_the_link",
         ),
     ),
+    Mutant(
+        name="renewal-ignores-a-failed-read",
+        at="slot_log.replica.timing.timer_requests:TimerRequests.answered",
+        old="None if applied is None else message.remaining_ms",
+        new="message.remaining_ms",
+        rule="lease",
+        why="a follower that replaces its state acknowledges the renewal of a lease that has ended",
+        tests=(
+            "tests/unit/slot_log/replica/timing/test_timer_requests.py"
+            "::test_a_follower_that_cannot_apply_the_slot_of_the_reply_acknowledges_no_restart",
+        ),
+    ),
 )

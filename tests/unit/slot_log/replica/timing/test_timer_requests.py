@@ -133,6 +133,20 @@ def test_the_leader_tells_the_time_that_is_left(servers):
     assert nothing == 0
 
 
+def test_a_follower_that_cannot_apply_the_slot_of_the_reply_acknowledges_no_restart(servers):
+    holder = Holder(servers, servers.others[0])
+    holder.arm()
+    holder.ask(7)
+    follower = servers[holder.number]
+    (request_id,) = follower.timer_requests._asked
+    follower.timer_requests.answered(
+        m.TimerReply(request_id, follower.machine.applied_slot + 1, (1000,), False)
+    )
+    assert holder.told == []
+    follower.reads.fail_all()  # as when its state has turned out to be wrong
+    assert holder.told == [None]
+
+
 def test_a_leader_that_was_replaced_acknowledges_no_restart(servers):
     former = servers.leader
     holder = Holder(servers, former)
