@@ -1,4 +1,4 @@
-"""A service keeps the aborts, orders, first state, timeouts and edits that a release has stored."""
+"""A service's data in format 4 opens with the same state, whichever release has stored it."""
 
 import json
 import shutil

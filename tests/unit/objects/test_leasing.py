@@ -17,7 +17,7 @@ from tests.unit.objects.desks import Desks, Key
 
 AT = Position(1, 0)
 RENEWED_S = 6
-"""The TTL in tests that wait for a renewal. A busy machine can miss one of a second."""
+"""The TTL in tests that wait for a renewal. On a busy machine, a lease of one second can expire first."""
 
 
 class Garage(Replicated):

@@ -169,7 +169,7 @@ class TimerRequests:
             return
 
         def on_applied(applied: Slot | None) -> None:
-            """Without the slot, the caller would check the timers and the rights against an older state."""
+            """Fails the request if this server could not apply the slot, because its state would be out of date."""
             asked.done(None if applied is None else message.remaining_ms)
 
         if message.is_final and asked.done_early and message.index > self._machine.applied_slot:
