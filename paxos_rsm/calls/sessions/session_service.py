@@ -361,7 +361,7 @@ class SessionCall:
         try:
             if not self._access.identify(self.call):
                 self.call.put_back(data, waits_for_server=True)
-                self._replica.when_readable(lambda _: self._resume_reading())
+                self._replica.when_readable(self._token_awaited)
                 return
             self._dispatch(data)
         except (PaxosRsmError, StatusError) as error:
@@ -373,6 +373,13 @@ class SessionCall:
         """Continues with the message that was put back."""
         if not self.finished.done():
             self.call.resume(self.received)
+
+    def _token_awaited(self, applied_slot: int | None) -> None:
+        """Without a read index, a valid token may still be unknown here. Then the client must try another server."""
+        if applied_slot is None:
+            self.end(self._service.no_leader())
+        else:
+            self._resume_reading()
 
     def _caught_up(self, applied_slot: int | None) -> None:
         """Handles the postponed Open once the state is up to date, or ends the stream if there is no leader."""

@@ -168,7 +168,7 @@ class EtcdCalls:
             return
         has_callers = self.identities.is_on
         if has_callers and not has_waited and self.identities.is_unknown(claim_of(call)):
-            self.replica.when_readable(lambda _: self.change(command, call, respond, has_waited=True))
+            self.replica.when_readable(partial(self._change_after_read, command, call, respond))
             return
         waiter = _Change(call, self, respond or self.answer)
         try:
@@ -177,6 +177,14 @@ class EtcdCalls:
             self.fail(call, error)
         else:
             self.deadlines.add(waiter)
+
+    def _change_after_read(
+        self, command: bytes, call: ServerCall, respond: Responder | None, applied_slot: int | None
+    ) -> None:
+        if applied_slot is None:  # so its token may be valid, although it is unknown here
+            self.fail(call, Unavailable(UNCONFIRMED))
+        else:
+            self.change(command, call, respond, has_waited=True)
 
     def read(self, read: Read) -> None:
         """Answers a call from the local state after a read index."""

@@ -336,18 +336,20 @@ class _WatchCall:
         """Handles the waiting requests after a read index; without a leader, after a while."""
         count = len(self._waiting)
 
-        def on_readable(_applied: int | None) -> None:
+        def on_readable(applied: int | None) -> None:
             # Not at once, because this is called within a turn of the replica, which must not fail.
-            self._loop.call_soon(self._handle_waiting, count)
+            self._loop.call_soon(self._handle_waiting, count, applied is not None)
 
         self._service.when_readable(on_readable)
 
-    def _handle_waiting(self, count: int) -> None:
+    def _handle_waiting(self, count: int, is_up_to_date: bool) -> None:
         """Handles the first ``count`` waiting requests, whose read index has arrived. Later ones need another."""
         if self.ended.done():
             return
         taken, self._waiting = self._waiting[:count], self._waiting[count:]
         try:
+            if not is_up_to_date:
+                self._require_usable_state()
             for message in taken:
                 self._handle(message)
         except Exception as error:
@@ -355,6 +357,12 @@ class _WatchCall:
         if self._waiting:
             self._await_read_index()
         self.wake()
+
+    def _require_usable_state(self) -> None:
+        """After a failed read index, raises StatusError if the state is being replaced, or does not know the token."""
+        service = self._service
+        if service.replica.waits_for_snapshot or service.identities.is_unknown(self._claim):
+            raise status_of(NO_LEADER)
 
     def _handle(self, message: pb.WatchRequest) -> None:
         match message.WhichOneof("request_union"):

@@ -422,6 +422,13 @@ async def test_a_half_close_does_not_overtake_messages_that_wait_for_their_token
     assert [message.read_results.id for message in await client.rest()] == [1]
 
 
+async def test_an_unknown_token_is_sent_elsewhere_if_its_read_index_fails(stage, monkeypatch):
+    enable_auth(stage.machine)
+    monkeypatch.setattr(stage.replica, "when_readable", lambda done: done(None))
+    client = SessionClient(stage.channel, "issued by another server")
+    assert (await client.ask(open=pb.Open())).failure.code == StatusCode.UNAVAILABLE
+
+
 async def test_a_server_that_stops_refuses_the_frames_that_it_has_not_read():
     async with staged(pending_bytes_max=MIB) as stage:
         client = await opened(stage)

@@ -304,6 +304,11 @@ async def test_a_call_with_a_token_from_another_server_waits_until_the_login_is_
         await calling
 
 
+async def test_a_write_with_an_unknown_token_is_sent_elsewhere_if_its_read_index_fails(guarded, monkeypatch):
+    monkeypatch.setattr(guarded.stage.replica, "when_readable", lambda done: done(None))
+    assert (await guarded.refusal("KV/Put key: 'a'", token="other"))[0] == StatusCode.UNAVAILABLE
+
+
 async def test_a_lagging_server_checks_access_again_after_it_catches_up(cluster, monkeypatch):
     """Access control is enabled while each call waits for its read index."""
     await cluster.add("root")

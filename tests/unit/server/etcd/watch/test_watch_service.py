@@ -18,7 +18,7 @@ from paxos_rsm.store.machine.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.v1 import watch_pb2 as pb
 from tests.calls import WatchStream
 from tests.stage import settle, simulated, staged, until
-from tests.unit.server.fakes import FakeCall
+from tests.unit.server.fakes import FakeCall, enable_auth
 
 pytestmark = simulated
 
@@ -613,6 +613,22 @@ async def test_a_stream_that_needs_a_leader_ends_without_one(server):
     # A stream without `hasleader` works throughout.
     assert await patient.line() == "0 @2: put k=1"
     assert await patient.created(b"other") == 1
+
+
+async def test_a_server_without_a_leader_sends_an_unknown_token_elsewhere(server):
+    enable_auth(server.stage.machine)
+    await server.stage.set_leader(False)
+    stream = server.stream((("token", "issued by another server"),))
+    await stream.create(b"k")
+    assert (await stream.ended())[0] == StatusCode.UNAVAILABLE
+
+
+async def test_no_watch_starts_at_the_revision_of_a_state_that_is_being_replaced(server, monkeypatch):
+    monkeypatch.setattr(server.service, "when_readable", lambda done: done(None))
+    monkeypatch.setattr(type(server.stage.replica), "waits_for_snapshot", True)
+    stream = server.stream()
+    await stream.create(b"k")
+    assert (await stream.ended())[0] == StatusCode.UNAVAILABLE
 
 
 async def deferred(server, count, **options):
