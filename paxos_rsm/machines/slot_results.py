@@ -38,16 +38,16 @@ class SlotResults:
         return taken
 
 
-def describe_steps(service: type, steps: Collection[str]) -> str:
+def describe_steps(cls: type, steps: Collection[str]) -> str:
     """Names the methods of these steps, and the variables of their modules that they use. Values may be secret."""
     methods = sorted({name.rpartition("/")[2] for name in steps})
     if not methods:
         return "a command"
-    return " or ".join(_describe_method(service, name) for name in methods[:NAMES_SHOWN_MAX])
+    return " or ".join(_describe_method(cls, name) for name in methods[:NAMES_SHOWN_MAX])
 
 
-def _describe_method(service: type, name: str) -> str:
-    method = getattr(service, name, None)
+def _describe_method(cls: type, name: str) -> str:
+    method = getattr(cls, name, None)
     function = getattr(method, "function", method)  # a scheduled command keeps it there
     if not isfunction(function):
         return name

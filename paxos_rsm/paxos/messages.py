@@ -254,7 +254,7 @@ class Stopping:
 
 @record
 class ResultRecords:
-    """The sender's checksums of the results of the slots from ``first`` on (services/upgrade/replay_check.py)."""
+    """The sender's checksums of the results of the slots from ``first`` on (slot_log/replica/replays/)."""
 
     first: Slot
     records: tuple[int, ...]

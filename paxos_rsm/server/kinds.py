@@ -7,7 +7,8 @@ from paxos_rsm.calls.hosting import Hosting, StoreHosting
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.pausing import PausingStateMachine
-from paxos_rsm.slot_log.replica.policy import Policy, RawPolicy, ReplicaParts, StorePolicy
+from paxos_rsm.slot_log.replica.policy import Policy, ReplicaParts, StorePolicy
+from paxos_rsm.slot_log.replica.raw_policy import RawPolicy
 from paxos_rsm.store.machine.machine import KeyValueMachine
 
 
@@ -41,7 +42,7 @@ def policy_of(parts: ReplicaParts) -> Policy:
 
         return ServicePolicy(parts, notices, machine.terms)
     if parts.settings.is_raw:
-        return RawPolicy(parts.node, notices, parts.snapshots, parts.states)
+        return RawPolicy(parts)
     if machine.with_effects is not None and notices is not None:
         from paxos_rsm.objects.hosting.policy import objects_policy
 

@@ -5,7 +5,6 @@ with different choices get different cluster IDs.
 """
 
 from collections.abc import Callable
-from itertools import chain
 
 import click
 
@@ -24,13 +23,13 @@ CHOOSE = (
 )
 
 
+def is_of_service(source: File, backup: Backup) -> bool:
+    return next(read_slices(source, backup), b"").startswith(MAGIC)
+
+
 def writer_with_choice(source: File, backup: Backup, choice: str | None) -> Callable[[File], None]:
     """Returns a function that writes the initial state. Raises UsageError if a necessary choice is missing."""
-    slices = read_slices(source, backup)
-    first = next(slices, b"")
-    if not first.startswith(MAGIC):  # a raw state machine
-        return copy_backup(source)
-    head, dump = split_snapshot(chain([first], slices))
+    head, dump = split_snapshot(read_slices(source, backup))
     if choice is None:
         _refuse_tasks(dump, are_held=head.holds_tasks)
 

@@ -5,9 +5,11 @@ from typing import ClassVar
 
 from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.frames import FrameOutcome, Stale
+from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects.hosting.gate import Gate
 from paxos_rsm.paxos.leading import LeaderView
 from paxos_rsm.paxos.types import Slot
+from paxos_rsm.slot_log.codec.frames import register_frame
 from paxos_rsm.slot_log.replica.policy import Policy, ReplicaParts
 from paxos_rsm.slot_log.replica.timing.notices import Notices
 from paxos_rsm.util.structs import mutable
@@ -20,15 +22,32 @@ class ObjectsPolicy(Policy):
     Each leadership has a new gate. The frames in the old one are lost.
     """
 
+    sessions: SessionMachine
     machine: EffectStateMachine
     gate_of: Callable[[LeaderView], Gate]
     on_gate_closed: Callable[[], None]
     on_dropped: Callable[[Sequence[bytes]], None]
     """Gets the forwarded frames that the gate has not accepted."""
+    new_registration: Callable[[], bytes]
+    """Returns a frame that registers a session, and has the time of day."""
     gate: Gate | None = None
     """Exists while this server leads, unless its state is being replaced."""
+    _registered_at: Gate | None = None
+    """The gate that has got the registration for a jump."""
 
     answers_while_restoring: ClassVar[bool] = True
+
+    def may_time_out(self) -> bool:
+        """Not before the jump of a restored state, because a timer's event could get the position of a lost one."""
+        return not self.sessions.must_jump
+
+    def tick(self, ticks: int, *, snapshots_fail: bool) -> bool:
+        """Registers a session if a jump waits for one. Without the store, only clients would do that."""
+        if self.gate is None or self.gate is self._registered_at or not self.sessions.must_jump:
+            return False
+        if self.propose([self.new_registration()]):
+            self._registered_at = self.gate
+        return True
 
     def deferred_sessions(self) -> Container[int]:
         return () if self.gate is None else self.gate.deferred_sessions
@@ -80,4 +99,9 @@ def objects_policy(parts: ReplicaParts, notices: Notices, objects: EffectStateMa
             leading, node.propose, machine, objects, notices, settings, node.draw_nonce, parts.ask_turn
         )
 
-    return ObjectsPolicy(node, objects, gate_of, parts.forget_sent, parts.on_dropped)
+    def new_registration() -> bytes:
+        return register_frame(node.draw_nonce(), settings.session_timeout_ms, time_ms=parts.day_ms())
+
+    return ObjectsPolicy(
+        node, machine, objects, gate_of, parts.forget_sent, parts.on_dropped, new_registration
+    )

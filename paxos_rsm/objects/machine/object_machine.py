@@ -15,6 +15,7 @@ import msgspec
 
 from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
 from paxos_rsm.machines.effects import StateVersion, Work
+from paxos_rsm.machines.jumping import JumpingStateMachine
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.definition import definition_of
@@ -39,6 +40,7 @@ from paxos_rsm.objects.methods import RETURNED, Outcome, refusal
 from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
+from paxos_rsm.store.revision_jumps import revision_after_jump
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 MISSING = "that object does not exist"
@@ -53,7 +55,7 @@ The state has no count of failures, so a timer's delay stands for it. The odd mi
 log = logging.getLogger(__name__)
 
 
-class ObjectMachine(RunsRounds):
+class ObjectMachine(RunsRounds, JumpingStateMachine):
     """The state machine of one replicated object.
 
     Users' commands need not be deterministic, so only the leader runs them. :meth:`compute` turns a call into an
@@ -540,6 +542,18 @@ class ObjectMachine(RunsRounds):
         """Replaces the state. Raises MachineFailed if the snapshot is damaged or does not fit the class."""
         self._snapshots.restore(chunks)
         self._seen = None
+
+    @property
+    def must_jump(self) -> bool:
+        """Only the object of ``--machine`` has its own mark. The others jump with the store."""
+        return self.stored.must_jump
+
+    def mark_for_jump(self) -> None:
+        self.stored.must_jump = True
+
+    def jump(self, time_ms: int) -> None:
+        self.stored.must_jump = False
+        self.resume_events_at(revision_after_jump(self.stored.journal.events_resume_at, time_ms))
 
     def resume_events_at(self, position: int) -> None:
         """Makes the positions of events jump, after a restore or a rescue."""

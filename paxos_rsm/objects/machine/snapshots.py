@@ -75,6 +75,8 @@ class ObjectSnapshots:
         header |= {"time_ms": journal.time_ms, "checksum": journal.checksum}
         if journal.events_resume_at:
             header["events_resume_at"] = journal.events_resume_at
+        if stored.must_jump:
+            header["must_jump"] = True
         if stored.has_strict_notice:
             header["strict"] = True
         if form.has_effects or stored.parts:
@@ -154,6 +156,7 @@ class ObjectSnapshots:
         else:
             stored.activate(int(header["version"]))
         stored.has_strict_notice = "strict" in header
+        stored.must_jump = "must_jump" in header
         header |= header.get("quarantine", {})
         stored.parts = msgspec.convert(header.get("parts", []), list[EffectPart])
         stored.quarantine.missed = msgspec.convert(header.get("missed", {}), dict[str, list[list[Patch]]])

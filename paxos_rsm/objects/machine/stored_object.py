@@ -50,6 +50,8 @@ class StoredObject:
         self.quarantine = Quarantine()
         self.has_strict_notice = False
         """Whether an old log has begun the strict rules (``old_notices.py``)."""
+        self.must_jump = False
+        """Whether the state comes from another cluster, and the positions of its events have not jumped yet."""
         self.activate(NO_VERSION)
         self._adopt()
         self.journal.checksum = 0  # ignores initial values: a newer class may have more

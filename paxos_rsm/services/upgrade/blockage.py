@@ -15,9 +15,9 @@ from paxos_rsm.machines.upgrade import MemberCode, Members, Offer, ServicePhase,
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.types import ConfigChange, Slot
-from paxos_rsm.services.upgrade.obstacles import describe_blockage, name_of
+from paxos_rsm.services.upgrade.obstacles import describe_blockage
 from paxos_rsm.slot_log.codec.frames import frames_in
-from paxos_rsm.slot_log.replica.policy import Obstacle
+from paxos_rsm.slot_log.replica.policy import Obstacle, name_of
 from paxos_rsm.slot_log.replica.timing.notices import has_new_form
 
 log = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from paxos_rsm.machines.upgrade import MemberCode, Members, TermsName, how_to_vo
 from paxos_rsm.machines.user_code.programs import differences
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.slot_log.replica.policy import Obstacle
+from paxos_rsm.slot_log.replica.policy import Obstacle, name_of
 
 PARTS_SHOWN = 8
 CHANGING_CODE = "(docs/services/change.md)"
@@ -67,13 +67,6 @@ def describe_blockage(name: str, code: MemberCode, needed: TermsName, *, has_lea
             text, f"It waits for a snapshot. Upgrade the other members, or go back {CHANGING_CODE}"
         )
     return Obstacle(f"{text}, and no member leads", f"{remedy} {STOPPED_MEMBERS}")
-
-
-def name_of(node: NodeId, configuration: Configuration | None) -> str:
-    member = None if configuration is None else configuration.by_incarnation(node)
-    if member is None:
-        return "this member"
-    return member.name or f"{member.member_id:x}"
 
 
 class Obstacles:

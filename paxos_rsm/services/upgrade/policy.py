@@ -5,7 +5,6 @@
     preparations   compares the states with which the members would begin new terms
     departures     keeps stopping members until the log is safe for any code
     blockage       finds the snapshot for a member that cannot take its next slot
-    replay_check   blocks a member whose replay gives other results than callers have got
     pause_clock    limits a pause
     obstacles      tells the operator what the upgrade waits for
     stalls         keeps a stalled log from expiring timeouts
@@ -14,24 +13,23 @@
 import logging
 from collections.abc import Callable, Sequence
 
-from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.frames import FrameOutcome
 from paxos_rsm.machines.pausing import LoggedTerms
 from paxos_rsm.machines.upgrade import MemberCode, Members, PauseStep, ServicePhase, next_step
 from paxos_rsm.machines.user_code.programs import MARK
 from paxos_rsm.paxos.leading import LeaderView
 from paxos_rsm.paxos.messages import Envelope, Prepared, ResultRecords, Stopping
-from paxos_rsm.paxos.types import Batch, Entry, NodeId, Slot
+from paxos_rsm.paxos.types import Batch, NodeId, Slot
 from paxos_rsm.services.upgrade.blockage import Blockage, refuse_if_alone
 from paxos_rsm.services.upgrade.departures import Departures
 from paxos_rsm.services.upgrade.obstacles import SOURCES_DIFFER, Obstacles, running_tasks, why_new
 from paxos_rsm.services.upgrade.pause_clock import PauseClock
 from paxos_rsm.services.upgrade.preparations import Preparations
-from paxos_rsm.services.upgrade.replay_check import ReplayCheck
 from paxos_rsm.services.upgrade.stalls import Stalls
 from paxos_rsm.slot_log.codec.frames import frames_in, timeouts_frame
 from paxos_rsm.slot_log.replica.checks.comparison import EQUAL, Difference
-from paxos_rsm.slot_log.replica.policy import Obstacle, RawPolicy, ReplicaParts
+from paxos_rsm.slot_log.replica.policy import Obstacle, ReplicaParts
+from paxos_rsm.slot_log.replica.raw_policy import RawPolicy
 from paxos_rsm.slot_log.replica.timing.notices import Notices, has_new_form, member_frame
 
 log = logging.getLogger(__name__)
@@ -61,11 +59,10 @@ class ServicePolicy(RawPolicy):
     - The phase follows from the applied log, the blockage and the replay check. Nothing else remembers it.
     """
 
-    notices: Notices
-
     def __init__(self, parts: ReplicaParts, notices: Notices, terms: LoggedTerms) -> None:
         node, peers, settings = parts.node, parts.peers, parts.settings
-        super().__init__(node, notices, parts.snapshots, parts.states)
+        super().__init__(parts)
+        self.notices = notices
         self._terms = terms
         self._code = notices.code
         self._peers = peers
@@ -77,11 +74,6 @@ class ServicePolicy(RawPolicy):
         self._departures = Departures(node, peers)
         self._stalls = Stalls(node, notices)
         self._blockage: Blockage | None = None
-        if parts.open_results is None:
-            raise InvariantViolation(
-                "the replica of a service has no data directory. This is a bug in paxos_rsm"
-            )
-        self._replay = ReplayCheck(parts, terms.results, parts.open_results(), had_file=terms.has_had_results)
         self._converting: dict[NodeId, MemberCode] = {}
         """The new peers that are too busy to keep their connections."""
         self._new_peers: dict[NodeId, MemberCode] = {}
@@ -105,17 +97,9 @@ class ServicePolicy(RawPolicy):
 
     @property
     def phase(self) -> ServicePhase:
-        if self._blockage is not None or self._replay.is_blocked:
+        if self._blockage is not None or self.has_other_results:
             return ServicePhase.BLOCKED
         return self._terms.standing.phase
-
-    @property
-    def may_take_snapshot(self) -> bool:
-        return not self._replay.is_unfinished
-
-    @property
-    def has_other_results(self) -> bool:
-        return self._replay.is_blocked
 
     @property
     def defers_frames(self) -> bool:
@@ -190,23 +174,14 @@ class ServicePolicy(RawPolicy):
             self._preparations.changed_in = slot
         return True
 
-    def admit_results(self, slot: Slot, entry: Entry) -> bool:
-        return self._replay.admit(slot, entry)
-
-    def note_caught_up(self) -> None:
-        self._replay.note_caught_up()
-
     def note_applied(self, slot: Slot, outcome: FrameOutcome) -> None:
         super().note_applied(slot, outcome)
         if self._departures.stopping or self._terms.is_paused:
             self._has_news = True
 
-    def may_copy_from(self, peer: NodeId) -> bool:
-        return not self._replay.is_blocked or peer in self._replay.sources
-
     def snapshot_to_fetch(self, peer: NodeId, at_least: Slot) -> tuple[NodeId, Slot] | None:
-        if self._replay.is_blocked:
-            return self._replay.snapshot_to_fetch(at_least)
+        if self.has_other_results:
+            return super().snapshot_to_fetch(peer, at_least)
         is_behind_compacted_log = at_least > self.node.decided_through
         if self._blockage is None or is_behind_compacted_log:
             return peer, at_least
@@ -218,25 +193,22 @@ class ServicePolicy(RawPolicy):
 
     def note_installed(self) -> None:
         self._blockage = None
-        self._replay.note_installed()
+        super().note_installed()
         self._preparations.changed_in = self.node.released_through
 
     # ---- the other members ---------------------------------------------------------------------------------
 
     def receive(self, sender: NodeId, message: Prepared | Stopping | ResultRecords) -> None:
         if isinstance(message, ResultRecords):
-            self._replay.receive(sender, message)
+            super().receive(sender, message)
         elif isinstance(message, Prepared):
             self._preparations.note(sender, message)
         else:
             self._departures.receive(sender, message)
         self._has_news = True
 
-    def note_link_up(self, peer: NodeId) -> None:
-        self._replay.note_link_up(peer)
-
     def note_peer_down(self, peer: NodeId) -> None:
-        self._replay.note_peer_down(peer)
+        super().note_peer_down(peer)
         self._preparations.forget(peer)
         self._departures.forget(peer)
 
@@ -253,7 +225,7 @@ class ServicePolicy(RawPolicy):
         """Raises MachineFailed if no member can execute the log."""
         self._snapshots_fail = snapshots_fail
         self._stalls.tick(is_serving=self.phase is ServicePhase.SERVING)
-        self._replay.tick()
+        super().tick(ticks, snapshots_fail=snapshots_fail)
         self._find_converting_peers()
         members = self._members()
         if members is None:
@@ -315,8 +287,8 @@ class ServicePolicy(RawPolicy):
         members, configuration = self._members(), self.node.configuration
         if self._blockage is not None:
             return self._blockage.describe()
-        if self._replay.is_blocked:
-            return self._replay.obstacle
+        if self.has_other_results:
+            return super().obstacle
         if members is None or configuration is None or not self._terms.version or self.node.route is None:
             return None
         obstacles = Obstacles(members, configuration)
@@ -339,7 +311,7 @@ class ServicePolicy(RawPolicy):
 
     def _log_obstacle(self, members: Members) -> None:
         """Logs each one that lasts. A blocked member without a leader warns by itself."""
-        if self._replay.is_blocked:
+        if self.has_other_results:
             return
         is_upgrading = self.phase is not ServicePhase.SERVING or len(set(members.codes.values())) > 1
         obstacle = self.obstacle if is_upgrading and self.node.route is not None else None

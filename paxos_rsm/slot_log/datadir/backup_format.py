@@ -39,7 +39,7 @@ _VERSION = 2
 _READABLE = (1, _VERSION)
 _EXTENSIONS = "version"
 """The entry of the head that has newer fields. Earlier releases ignore this one, and refuse any other new one."""
-_EXTENDED = "ancestors", "incarnations", "machine_version"
+_EXTENDED = "ancestors", "incarnations", "machine_version", "must_jump"
 _READ_BYTES = 1 << 20
 _NAME_CHARS_MAX = 200
 _NUMBER_MAX = (1 << 64) - 1
@@ -67,6 +67,8 @@ class BackupHead:
     """The low 32 bits of some present and removed incarnations. A new cluster may have the same id."""
     machine_version: int = 0
     """The lowest ``code_version`` of a raw state machine that may load the state. 0 if unknown."""
+    must_jump: bool = False
+    """Set by a restore that cannot mark the state itself, because it lacks the user's class (machines/jumping.py)."""
 
     def continues(self, earlier: "BackupHead") -> bool:
         """Whether this is a later backup of the same cluster, as far as the heads show."""
@@ -188,6 +190,7 @@ def decode_backup_head(data: bytes, path: str) -> BackupHead:
             ancestors=ancestors,
             incarnations=incarnations,
             machine_version=extensions.get("machine_version", 0),
+            must_jump=bool(extensions.get("must_jump")),
         )
     except (ValueError, TypeError, AttributeError, RecursionError):
         raise damaged_backup(path, "its head cannot be read") from None

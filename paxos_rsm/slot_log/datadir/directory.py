@@ -7,7 +7,7 @@
     member      etcd_directory.py, if the path contains "etcd"
     new-cluster new_cluster.py, until the first start
     restoring   restore.py, while a restore replaces the member
-    results     results_file.py, for a service
+    results     results_file.py, for a service or a raw state machine
     snapshots/  snapshot_files.py
     set-aside/  set_aside.py, if the directory has had another member
 
@@ -101,6 +101,8 @@ class DataDirectory:
     """Called when these are durable again, except for the state: the initial one and the snapshots may be lost, too."""
     initial_bytes: int = 0
     """Size of the backup that :meth:`initial` has read."""
+    has_had_results: bool = True
+    """False if the release that ran here last kept no file ``results``. Set it before :meth:`results`."""
     _has_reported_initial: bool = False
     _identity_lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
     _results: ResultsFile | None = None
@@ -188,7 +190,9 @@ class DataDirectory:
     def results(self) -> ResultsFile:
         """Opens the file ``results`` at the first call. Raises StorageError."""
         if self._results is None:
-            self._results = ResultsFile(self.files, self.path, self.identity.incarnation)
+            self._results = ResultsFile(
+                self.files, self.path, self.identity.incarnation, is_expected=self.has_had_results
+            )
         return self._results
 
     def change_identity(self, **changes: Any) -> None:

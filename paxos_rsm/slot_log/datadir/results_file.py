@@ -1,4 +1,4 @@
-"""The file ``results``, which has a checksum of the results of each slot that this member of a service has executed.
+"""The file ``results``, which has a checksum of the results of each slot that a user's code has executed here.
 
 ::
 
@@ -66,8 +66,13 @@ def crc_of(entry: Entry | None) -> int:
 class ResultsFile:
     """Reads and writes records. A failed write only leaves a slot unchecked, so that a full disk stops no member."""
 
-    def __init__(self, files: FileSystem, directory: str, incarnation: int) -> None:
-        """Changes nothing. Raises StorageError if the file exists, but cannot be read."""
+    def __init__(
+        self, files: FileSystem, directory: str, incarnation: int, *, is_expected: bool = True
+    ) -> None:
+        """Changes nothing. Raises StorageError if the file exists, but cannot be read.
+
+        ``is_expected``: an earlier process has kept the file here.
+        """
         self._files = files
         self._directory = directory
         self.path = f"{directory}/{RESULTS_NAME}"
@@ -75,11 +80,11 @@ class ResultsFile:
         self._file: File | None = None
         """None while there is no file with our header."""
         self._has_warned = False
-        self.was_missing = False
+        self.was_deleted = False
         try:
             self._open()
         except FileNotFoundError:
-            self.was_missing = True
+            self.was_deleted = is_expected
         except OSError as error:
             self.close()
             raise storage_error(error, f"reading {self.path}") from error

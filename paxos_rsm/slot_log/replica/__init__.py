@@ -6,6 +6,8 @@ Imports point down this list::
     driver/          the event loop, the timer and the files
     replica          one synchronous step, which combines the parts below
     frames/          the frames of sessions, and their way to the leader
+    raw_policy       the policy for a user's code
+    replays/         the check that a replay repeats its results
     policy           what a kind of state machine may change
     timing/          the state machine's time and timers
     pending_reads    linearizable reads

@@ -1,14 +1,15 @@
 """What a kind of state machine may change in the replica. ``server/kinds.py`` chooses the policy.
 
-The store and raw machines have theirs here. Services and objects bring their own.
+The store has its policy here, and raw machines have theirs in ``raw_policy.py``. Services and objects bring their own.
 """
 
 from collections.abc import Callable, Container, Sequence
 from typing import ClassVar
 
-from paxos_rsm.machines.frames import FrameOutcome, TimedOut
+from paxos_rsm.machines.frames import FrameOutcome
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.upgrade import ServicePhase
+from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import Prepared, ResultRecords, Stopping
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.types import Entry, NodeId, Slot
@@ -33,6 +34,14 @@ class Obstacle:
         return f"{self.text}. {self.remedy}"
 
 
+def name_of(node: NodeId, configuration: Configuration | None) -> str:
+    """Returns what an obstacle calls a member."""
+    member = None if configuration is None else configuration.by_incarnation(node)
+    if member is None:
+        return "this member"
+    return member.name or f"{member.member_id:x}"
+
+
 @record
 class ReplicaParts:
     """What a replica lends to its policy."""
@@ -46,13 +55,15 @@ class ReplicaParts:
     snapshots: SnapshotPolicy
     transfer: Transfer
     reads: PendingReads
+    day_ms: Callable[[], int]
+    """Returns the time of day for the registration of a session."""
     ask_turn: Callable[[], None]
     forget_sent: Callable[[], None]
     """Makes this server send the frames of its sessions again."""
     on_dropped: Callable[[Sequence[bytes]], None]
     """Gets the forwarded frames that the leader has not accepted."""
     open_results: Callable[[], ResultsFile] | None = None
-    """Opens the file in which a service records its results."""
+    """Opens the file that records the results of a user's code."""
 
 
 @mutable
@@ -112,10 +123,10 @@ class Policy:
         return None
 
     def receive(self, sender: NodeId, message: Prepared | Stopping | ResultRecords) -> None:
-        """Handles a message that only the members of a service send."""
+        """Handles a message that only the members of a service or a raw machine send."""
 
     def note_link_up(self, peer: NodeId) -> None:
-        """Called for a service when a stream to a peer has opened, before any vote is sent on it."""
+        """Called for a user's code when a stream to a peer has opened, before any vote is sent on it."""
 
     def note_peer_down(self, peer: NodeId) -> None:
         """Called when the last stream to a peer has closed."""
@@ -128,8 +139,8 @@ class Policy:
         """Returns whether this code may apply the next decided slot. If not, the member is blocked from now on."""
         return True
 
-    def admit_results(self, slot: Slot, entry: Entry) -> bool:
-        """Returns whether callers may see the slot that a service has just applied. If not, the member is blocked."""
+    def admit_results(self, slot: Slot, entry: Entry, outcomes: Sequence[FrameOutcome]) -> bool:
+        """Returns whether callers may see the slot that a user's code has applied. If not, the member is blocked."""
         return True
 
     @property
@@ -202,36 +213,3 @@ class StorePolicy(Policy):
     """The key-value store keeps all defaults."""
 
     defers_frames = needs_turn = False  # every turn reads these, and constants are cheaper than properties
-
-
-@mutable
-class RawPolicy(Policy):
-    """The rules for a user's raw state machine. A gRPC service has further ones (``services/upgrade/``).
-
-    Its code can change at any restart. Invariant: new code does not execute entries that were meant for the old code.
-    """
-
-    notices: Notices | None
-    snapshots: SnapshotPolicy
-    states: StateCheck | None
-    is_stopping: bool = False
-
-    may_block: ClassVar[bool] = True
-
-    def may_time_out(self) -> bool:
-        """Only with a quorum, and not while stopping. The next code would meet timeouts that stay undecided."""
-        configuration = self.node.configuration
-        has_quorum = configuration is not None and configuration.is_phase2_quorum(self.node.links)
-        return has_quorum and not self.is_stopping
-
-    def note_stopping(self) -> None:
-        self.is_stopping = True
-
-    def note_started(self, *, from_backup: bool) -> None:
-        self.snapshots.wants_first_snapshot = not from_backup  # a backup serves as the first snapshot
-        if self.node.released_through:
-            self.node.withhold_beginning()  # code that the machine calls may have changed since slot 1
-
-    def note_applied(self, slot: Slot, outcome: FrameOutcome) -> None:
-        if type(outcome) is TimedOut:  # a notice may have raised the version, which calls for a snapshot
-            self.snapshots.timed_out(slot, self.states.cost_s if self.states else 0)

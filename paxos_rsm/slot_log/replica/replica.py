@@ -183,6 +183,7 @@ class Replica:
                 snapshots=self.snapshot_policy,
                 transfer=self.transfer,
                 reads=self.reads,
+                day_ms=day_ms,
                 ask_turn=ask_turn,
                 forget_sent=lambda: self._router.forget_sent(),
                 on_dropped=self._expiry.dropped,
@@ -443,8 +444,8 @@ class Replica:
                     "or another program sends to its peer port"
                 ) from error
             outcomes = self.machine.apply_slot(slot, frames)
-            if self.machine.terms is not None and not self.policy.admit_results(slot, entry):
-                return  # a service gets one slot at a time
+            if self.settings.is_raw and not self.policy.admit_results(slot, entry, outcomes):
+                return  # a user's code gets one slot at a time
             for outcome in outcomes:
                 applied(outcome)
                 if type(outcome) is Executed and outcome.results:

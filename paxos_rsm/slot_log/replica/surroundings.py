@@ -42,8 +42,8 @@ class Peers(Protocol):
         A part is keyed by the timer number that identifies it in notices. Versions are 0 while any member is down.
         """
 
-    def versions_of(self, node: NodeId) -> Mapping[int, int]:
-        """Returns the versions that one peer has announced. Empty unless it is connected."""
+    def level_of(self, node: NodeId) -> int:
+        """Returns the protocol level that a peer has announced. 0 unless it is connected."""
 
     def other_codes(self) -> Mapping[NodeId, MemberCode]:
         """Returns what each other member that is connected has announced about its service."""

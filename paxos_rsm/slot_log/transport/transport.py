@@ -345,9 +345,9 @@ class Transport:
             for timer, version in own.machine_versions.items()
         }
 
-    def versions_of(self, node: NodeId) -> Mapping[int, int]:
+    def level_of(self, node: NodeId) -> int:
         peer = self._met.get(node)
-        return {} if peer is None else peer.hello.machine_versions
+        return 0 if peer is None else peer.hello.level
 
     def other_codes(self) -> dict[NodeId, MemberCode]:
         """Returns what each other member that is connected has announced about its service."""

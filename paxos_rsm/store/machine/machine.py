@@ -495,6 +495,9 @@ class KeyValueMachine(JumpingStateMachine, SteppedStateMachine):
         self._ops_max = max(self.txn_ops_max, LOCK_OPS)
         self._hash_settings()
 
+    def mark_for_jump(self) -> None:
+        self.bump_revision(None)
+
     def bump_revision(self, by: int | None) -> None:
         """Prepares the state for a new cluster: see ``Restored.bumped``. Raises ConfigError."""
         self._running.count(self._store.log)

@@ -49,6 +49,7 @@ MODULES = (
     "paxos_rsm.slot_log.replica.members.member_requests",
     "paxos_rsm.slot_log.replica.members.roster",
     "paxos_rsm.slot_log.replica.pending_reads",
+    "paxos_rsm.slot_log.replica.raw_policy",
     "paxos_rsm.slot_log.replica.replica",
     "paxos_rsm.slot_log.replica.snapshots.snapshot_policy",
     "paxos_rsm.slot_log.replica.snapshots.transfer",

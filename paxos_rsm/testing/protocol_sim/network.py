@@ -14,6 +14,7 @@ from paxos_rsm.paxos.messages import Accepted, Envelope, Forward, Message
 from paxos_rsm.paxos.types import Batch, Entry, NodeId
 from paxos_rsm.slot_log.codec.messages import decode_message, encode_message
 from paxos_rsm.slot_log.transport.handshake import (
+    LEVEL,
     Hello,
     Refusal,
     RefusalReason,
@@ -338,9 +339,9 @@ class SimulatedPeers:
         versions = self._server.loop.watched.interfaces.versions
         return dict(versions) if self._all_are_new else dict.fromkeys(versions, 1)
 
-    def versions_of(self, node: NodeId) -> Mapping[int, int]:
+    def level_of(self, node: NodeId) -> int:
         """All servers run the same release."""
-        return self._server.loop.watched.interfaces.versions
+        return LEVEL
 
     def other_codes(self) -> Mapping[NodeId, MemberCode]:
         """Returns none. All servers run the same service, so no leader has a reason to pause it."""

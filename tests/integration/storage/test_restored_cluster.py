@@ -104,7 +104,7 @@ def test_after_a_restore_locks_are_lost_watches_end_and_commands_are_not_repeate
         assert lock.acquire() > token
 
 
-@pytest.mark.parametrize("name", ["seats", "halls/a"])
+@pytest.mark.parametrize("name", ["seats", "halls/a", ""])
 def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path, name):
     def send(*names):
         with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
@@ -121,7 +121,9 @@ def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path
             with seats.watch(Seats.news, after=after) as news:
                 return [news.next(TIMEOUT_S) for _ in range(count)]
 
-    cluster = new_cluster(1, objects={"seats": Seats, "halls/": Seats})
+    cluster = (
+        new_cluster(1, objects={"seats": Seats, "halls/": Seats}) if name else new_cluster(1, machine=Seats)
+    )
     cluster.start()
     send("a", "b")
     backup = saved(cluster, tmp_path / "backup.db")

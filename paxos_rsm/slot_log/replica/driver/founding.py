@@ -14,6 +14,7 @@ from typing import TypeAlias
 from paxos_rsm.errors import ConfigError, MachineFailed, RefusedByCluster, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.failures import describe_failure
+from paxos_rsm.machines.interfaces import interfaces_of
 from paxos_rsm.machines.slices import preloaded
 from paxos_rsm.paxos.membership import Base
 from paxos_rsm.paxos.node import Node
@@ -110,4 +111,7 @@ def _restore(machine: StateMachine, initial: InitialState) -> None:
             f"the state machine {machine_name} cannot restore the state in {initial.backup.path}: "
             f"{describe_failure(machine, 'restore', 0, error)}. Start a version that can, or restore another backup"
         ) from error
+    jumping = interfaces_of(machine).jumping
+    if initial.backup.head.must_jump and jumping is not None:
+        jumping.mark_for_jump()
     log.info("restored the initial state", extra={"backup": initial.backup.sha256, "machine": machine_name})

@@ -433,7 +433,7 @@ class ReplicaLoop:
                 applied()
 
     def _follow_replay_check(self) -> None:
-        """Takes a service's state out of use when its results are overruled, and back into use if they stand."""
+        """Takes the state out of use when its results are overruled, and back into use if they stand."""
         has_other_results = self.replica.policy.has_other_results
         if has_other_results == self._has_other_results:
             return
@@ -624,7 +624,7 @@ class ReplicaLoop:
 
     def on_link_up(self, node: NodeId) -> None:
         """Called by the network when messages can be sent to a peer."""
-        if self.replica.machine.terms is not None:
+        if self.replica.settings.is_raw:
             self._feed(self.replica.policy.note_link_up, node)
 
     def on_peer_alive(self, node: NodeId) -> None:

@@ -1,11 +1,12 @@
-"""The check that a service's replay repeats its results."""
+"""The check that a replay repeats its results."""
 
 from tests.campaigns.mutants.mutant import Mutant
 
 RULE = "checking a replay"
-CHECK = "services.upgrade.replay_check:ReplayCheck"
+CHECK = "slot_log.replica.replays.replay_check:ReplayCheck"
 TESTS = "tests/unit/services/upgrade/test_replay_check.py"
-VOTES = "tests/unit/services/upgrade/test_result_votes.py"
+RAW = "tests/unit/slot_log/replica/replays/test_raw_machine.py"
+VOTES = "tests/unit/slot_log/replica/replays/test_result_votes.py"
 
 REPLAYS = (
     Mutant(
@@ -18,6 +19,15 @@ REPLAYS = (
         program="replays",
     ),
     Mutant(
+        name="raw-results-unchecked",
+        at="machines.sessions:SessionMachine.take_results",
+        old='crc32(result, crc32(b"+", checksum))',
+        new='crc32(b"+", checksum)',
+        rule=RULE,
+        why="a raw state machine serves other results after a crash and a changed setting",
+        tests=(f"{RAW}::test_all_members_wait_until_one_has_the_earlier_setting",),
+    ),
+    Mutant(
         name="torn-result-counts",
         at="slot_log.datadir.results_file:ResultsFile.read_all",
         old="and seal == self._seal(slot, checksum, weight, entry_crc)",
@@ -28,7 +38,7 @@ REPLAYS = (
     ),
     Mutant(
         name="varying-results-bind",
-        at="services.upgrade.result_votes:_all_differ",
+        at="slot_log.replica.replays.result_votes:_all_differ",
         old="len({each.checksum for each in records}) == len(records)",
         new="False",
         rule=RULE,
@@ -46,7 +56,7 @@ REPLAYS = (
     ),
     Mutant(
         name="replays-outvote-answers",
-        at="services.upgrade.result_votes:_support",
+        at="slot_log.replica.replays.result_votes:_support",
         old="[weights.count(weight) for weight in DECIDING_WEIGHTS]",
         new="[len(weights)]",
         rule=RULE,
@@ -55,7 +65,7 @@ REPLAYS = (
     ),
     Mutant(
         name="contradicting-state-copied",
-        at="services.upgrade.peer_results:PeerResults.sources",
+        at="slot_log.replica.replays.peer_results:PeerResults.sources",
         old="if overruled & with_state",
         new="if False",
         rule=RULE,

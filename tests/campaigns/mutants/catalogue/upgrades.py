@@ -94,7 +94,7 @@ UPGRADES = (
     ),
     Mutant(
         name="new-member-reruns-the-old-log",
-        at="slot_log.replica.policy:RawPolicy.note_started",
+        at="slot_log.replica.raw_policy:RawPolicy.note_started",
         old="self.node.withhold_beginning()",
         new="pass",
         rule="a new member starts from a snapshot",

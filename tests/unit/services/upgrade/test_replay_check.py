@@ -11,14 +11,12 @@ import pytest
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.grpcio import ServiceMachine, scheduled
-from paxos_rsm.machines.internal import TERMS_FORMAT_2
-from paxos_rsm.machines.upgrade import THIRD_FORMAT
 from paxos_rsm.paxos.messages import ResultRecords
 from paxos_rsm.server.bootstrap.code_file import read_record, write_record
 from paxos_rsm.server.bootstrap.forcing import Survivor
 from paxos_rsm.services.machine.service_machine import upgrades_of
-from paxos_rsm.services.upgrade import replay_check
 from paxos_rsm.slot_log.datadir.results_file import ResultRecord, Weight
+from paxos_rsm.slot_log.replica.replays import replay_check
 from paxos_rsm.slot_log.replica.snapshots import snapshot_policy
 from paxos_rsm.slot_log.transport.transport import Transport
 from tests.stage import simulated, staged_cluster, until
@@ -237,7 +235,7 @@ async def test_a_blocked_member_sends_no_records_to_an_earlier_release(monkeypat
 
     async with running(Shop) as members:
         await execute(members, 1)
-        monkeypatch.setattr(Transport, "versions_of", lambda *_: {TERMS_FORMAT_2: THIRD_FORMAT - 1})
+        monkeypatch.setattr(Transport, "level_of", lambda *_: replay_check.RECORDS_LEVEL - 1)
         monkeypatch.setattr(Transport, "send", watched_send)
         await crash(members, 10)
         assert await balances(members) == [None, 6, 6]
@@ -247,7 +245,7 @@ async def test_a_blocked_member_sends_no_records_to_an_earlier_release(monkeypat
 async def test_a_member_without_a_source_exits_before_its_log_grows_too_large(monkeypatch):
     monkeypatch.setattr(replay_check, "LOG_BYTES_MAX", 1)
     monkeypatch.setattr(replay_check, "REMIND_MS", 5_000)
-    monkeypatch.setattr(Transport, "versions_of", lambda *_: {})
+    monkeypatch.setattr(Transport, "level_of", lambda *_: 0)
     async with running(Shop) as members:
         await execute(members, 1)
         await crash(members, 10)

@@ -24,7 +24,7 @@ def files():
     files.mkdir("/data")
     files.sync_directory("/")
     file = opened(files)
-    assert file.was_missing
+    assert file.was_deleted
     for slot, record in WRITTEN.items():
         file.write(slot, record)
     return files
@@ -42,7 +42,7 @@ def test_a_power_failure_leaves_the_file_and_no_wrong_record(files, mode):
         disk = files.clone()
         disk.crash(Random(seed), mode)
         file = opened(disk)
-        assert not file.was_missing
+        assert not file.was_deleted
         assert file.read_all(ALL).items() <= WRITTEN.items()
 
 
@@ -87,6 +87,6 @@ def test_the_records_of_another_member_do_not_count(files):
 def test_another_implementation_of_protobuf_discards_the_records(files, monkeypatch, caplog):
     monkeypatch.setattr(results_file, "HEADER", b"results1 other  ")
     file = opened(files)
-    assert not file.was_missing
+    assert not file.was_deleted
     assert not file.read_all(ALL)
     assert "unchecked" in caplog.text

@@ -5,8 +5,8 @@ from dataclasses import field
 
 from paxos_rsm.paxos.messages import ResultRecords
 from paxos_rsm.paxos.types import NodeId, Slot
-from paxos_rsm.services.upgrade.result_votes import is_overruled
 from paxos_rsm.slot_log.datadir.results_file import ResultRecord
+from paxos_rsm.slot_log.replica.replays.result_votes import is_overruled
 from paxos_rsm.util.structs import mutable
 
 CHECKSUM_BITS = 32

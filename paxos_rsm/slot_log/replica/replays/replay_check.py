@@ -1,4 +1,4 @@
-"""Keeps a member of a service from serving a replay that gave other results (protocol.md, "Checking a replay").
+"""Keeps a member from serving a replay that gave other results (protocol.md, "Checking a replay").
 
 The member records the checksum of each slot in the file ``results``. Until it has caught up after its start, it
 compares each slot with its own record and with those that its peers announce. If its results are overruled
@@ -10,21 +10,19 @@ compares each slot with its own record and with those that its peers announce. I
 """
 
 import logging
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from typing import NamedTuple
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.internal import TERMS_FORMAT_2
-from paxos_rsm.machines.slot_results import RUNBOOK, SlotResults, describe_steps
-from paxos_rsm.machines.upgrade import THIRD_FORMAT
+from paxos_rsm.machines.frames import FrameOutcome
+from paxos_rsm.machines.slot_results import RUNBOOK, describe_steps
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.messages import Envelope, ResultRecords
 from paxos_rsm.paxos.types import Entry, NodeId, Slot
-from paxos_rsm.services.upgrade.obstacles import name_of
-from paxos_rsm.services.upgrade.peer_results import PeerResults, packed
-from paxos_rsm.services.upgrade.result_votes import is_overruled
 from paxos_rsm.slot_log.datadir.results_file import ResultRecord, ResultsFile, Weight, crc_of
-from paxos_rsm.slot_log.replica.policy import Obstacle, ReplicaParts
+from paxos_rsm.slot_log.replica.policy import Obstacle, ReplicaParts, name_of
+from paxos_rsm.slot_log.replica.replays.peer_results import PeerResults, packed
+from paxos_rsm.slot_log.replica.replays.result_votes import is_overruled
 from paxos_rsm.util.structs import mutable
 
 log = logging.getLogger(__name__)
@@ -39,6 +37,8 @@ REMIND_MS = 60_000
 """Milliseconds after which a blocked member repeats its error."""
 LOG_BYTES_MAX = 256 << 20
 """Bytes of later entries at which a blocked member exits, because it cannot compact its log."""
+RECORDS_LEVEL = 11
+"""The first protocol level that knows ResultRecords."""
 
 RESUMES = (
     "the members' records of slot %d agree with this replay, or differ in each execution, so this member serves again. "
@@ -81,19 +81,15 @@ class ReplayCheck:
     - No snapshot replaces the earlier ones until the replay has passed every binding record.
     """
 
-    def __init__(
-        self, parts: ReplicaParts, results: SlotResults, file: ResultsFile, *, had_file: bool
-    ) -> None:
-        """``had_file``: an earlier process has kept that file here. Release 0.13.0 has not."""
+    def __init__(self, parts: ReplicaParts, file: ResultsFile) -> None:
         self._node = parts.node
         self._peers = parts.peers
         self._transfer = parts.transfer
         self._reads = parts.reads
         self._tick_ms = parts.settings.tick_ms
-        self._service = type(parts.machine.interfaces.original)
-        self._results = results
+        self._machine = parts.machine
         self._file = file
-        self._accepts_all = file.was_missing and had_file and self._node.max_slot > 0
+        self._accepts_all = file.was_deleted and self._node.max_slot > 0
         """Whether the operator has deleted the file. A new member has no log yet."""
         self._base_slot = self._node.released_through
         """The slot of the snapshot from which this process has started."""
@@ -102,7 +98,7 @@ class ReplayCheck:
         self._conflict: _Conflict | None = None
         self._first_blocked_ms: int | None = None
         file.prepare()
-        results.take()
+        self._machine.take_results(())
 
     @property
     def is_blocked(self) -> bool:
@@ -122,12 +118,12 @@ class ReplayCheck:
 
     # ---- slots ---------------------------------------------------------------------------------------------
 
-    def admit(self, slot: Slot, entry: Entry) -> bool:
+    def admit(self, slot: Slot, entry: Entry, outcomes: Sequence[FrameOutcome]) -> bool:
         """Records the slot that was just applied. Returns False if its results must not leave this member.
 
         Raises MachineFailed instead if there is no other member.
         """
-        checksum, steps = self._results.take()
+        checksum, steps = self._machine.take_results(outcomes)
         entry_crc = crc_of(entry)
         if self._reads.has_caught_up:  # so no earlier process has executed this slot
             self._file.write(slot, ResultRecord(checksum, Weight.GIVEN, entry_crc))
@@ -199,7 +195,7 @@ class ReplayCheck:
         self._transfer.interrupt()  # its source may have other results
         slots = range(slot, self._last_slot() + 1)
         records = self._file.read_all(slots)
-        steps = describe_steps(self._service, self._replayed[slot].steps)
+        steps = describe_steps(type(self._machine.interfaces.original), self._replayed[slot].steps)
         self._conflict = _Conflict(slots, records, steps, unsent=slots, counted_through=slots[-1])
         if self._first_blocked_ms is None:
             self._first_blocked_ms = self._now_ms
@@ -335,8 +331,7 @@ class ReplayCheck:
             self._conflict.sources = self._conflict.sources - {peer}
 
     def _send(self, peer: NodeId, slots: range, *, wants_reply: bool) -> None:
-        newest_format = self._peers.versions_of(peer).get(TERMS_FORMAT_2, 0) + 1
-        if newest_format <= THIRD_FORMAT:
+        if self._peers.level_of(peer) < RECORDS_LEVEL:
             return  # its release would close the stream
         applied_slot = 0 if self._node.waits_for_state else self._node.released_through
         records = packed(self._file.read_all(slots), slots)

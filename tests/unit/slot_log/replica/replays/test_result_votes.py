@@ -3,9 +3,9 @@
 import pytest
 
 from paxos_rsm.paxos.messages import ResultRecords
-from paxos_rsm.services.upgrade.peer_results import PeerResults, packed
-from paxos_rsm.services.upgrade.result_votes import is_overruled
 from paxos_rsm.slot_log.datadir.results_file import ResultRecord, Weight
+from paxos_rsm.slot_log.replica.replays.peer_results import PeerResults, packed
+from paxos_rsm.slot_log.replica.replays.result_votes import is_overruled
 
 WEIGHTS = {"?": Weight.TENTATIVE, "l": Weight.LATE, "g": Weight.GIVEN, "!": Weight.ACCEPTED}
 SLOTS = range(5, 8)
