@@ -62,7 +62,7 @@ class ReplicaParts:
     """Makes this server send the frames of its sessions again."""
     on_dropped: Callable[[Sequence[bytes]], None]
     """Gets the forwarded frames that the leader has not accepted."""
-    open_results: Callable[[], ResultsFile] | None = None
+    open_results: Callable[[], ResultsFile]
     """Opens the file that records the results of a user's code."""
 
 

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import ClassVar
 
-from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.frames import FrameOutcome, TimedOut
 from paxos_rsm.machines.upgrade import ServicePhase
 from paxos_rsm.paxos.messages import Prepared, ResultRecords, Stopping
@@ -25,8 +24,6 @@ class RawPolicy(Policy):
 
     def __init__(self, parts: ReplicaParts) -> None:
         super().__init__(parts.node)
-        if parts.open_results is None:
-            raise InvariantViolation("this replica has no data directory. This is a bug in paxos_rsm")
         self._snapshots = parts.snapshots
         self._states = parts.states
         self._replay = ReplayCheck(parts, parts.open_results())

@@ -113,9 +113,9 @@ class Replica:
         ask_turn: Callable[[], None],
         day_ms: Callable[[], int],
         policy_of: Callable[[ReplicaParts], Policy],
+        open_results: Callable[[], ResultsFile],
         notices: Notices | None = None,
         states: StateCheck | None = None,
-        open_results: Callable[[], ResultsFile] | None = None,
     ) -> None:
         """``now`` returns seconds, to measure latencies. ``ask_turn`` asks the driver to call :meth:`turn` soon.
 

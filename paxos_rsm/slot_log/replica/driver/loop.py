@@ -149,9 +149,9 @@ class ReplicaLoop:
             self.ask_turn,
             clocks.any_day_ms,
             policy_of,
+            directory.results,
             notices,
             states,
-            directory.results,
         )
         self.roster = Roster(node, self.network, initial, settings.tick_ms)
         self._files = SnapshotThread(self.ask_turn, self.on_failed)

@@ -13,6 +13,7 @@ from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.server.kinds import policy_of
 from paxos_rsm.slot_log.codec.frames import commands_frame, decode_frame
+from paxos_rsm.slot_log.datadir.results_file import ResultsFile
 from paxos_rsm.slot_log.datadir.snapshot_files import SnapshotStore
 from paxos_rsm.slot_log.replica.driver.snapshot_keeper import Done, SnapshotKeeper, Work
 from paxos_rsm.slot_log.replica.replica import Effects, Replica
@@ -109,6 +110,8 @@ class Server:
         self.journal = Journal()
         node = Node(number, protocol, random.Random(number))
         machine = SessionMachine(self.journal, decode_frame, digest_slots=settings.digest_slots)
+        files = MemoryFiles()
+        store = SnapshotStore.open(files, "/data/snapshots")
         self.replica = Replica(
             node,
             machine,
@@ -118,12 +121,12 @@ class Server:
             ask_turn=lambda: None,
             day_ms=lambda: 1,
             policy_of=policy_of,
+            open_results=lambda: ResultsFile(files, "/data", number),
             notices=cast(notices_module.Notices, notices),
         )
         node.set_genesis(forming)
         self.up = True
         self.unsynced: list[Effects] = []
-        store = SnapshotStore.open(MemoryFiles(), "/snapshots")
         self.keeper = SnapshotKeeper(self.replica, store, forming.cluster_id, self)
         self.has_slow_files = False
         self.file_work: list[tuple[Work, Done]] = []

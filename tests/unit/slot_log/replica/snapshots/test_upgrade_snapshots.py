@@ -103,7 +103,7 @@ def test_a_large_state_gets_longer_turns(servers):
 def test_a_slow_digest_gets_longer_turns(servers):
     servers.command()
     for number in (1, 2, 3):
-        servers[number].policy.states = Mock(cost_s=3)
+        servers[number].policy._states = Mock(cost_s=3)
     rise = servers.notice(1)
     assert [servers.saved(rise, at_s) for at_s in (5, 6, 11, 12)] == [[1], [1, 2], [1, 2], [1, 2, 3]]
 
