@@ -230,6 +230,7 @@ async def test_a_reader_of_the_leadership_outlasts_timeouts_until_it_is_closed(s
     assert await rest == []
 
 
+@pytest.mark.slow
 async def test_a_new_leader_is_announced_once_it_has_every_acknowledged_command(monkeypatch):
     async def total_at_takeover(stage):
         async for leads in stage.server.leadership():

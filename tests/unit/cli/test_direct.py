@@ -15,6 +15,8 @@ from paxos_rsm.net.builtin.codes import StatusCode
 from paxos_rsm.v1 import kv_pb2, maintenance_pb2
 from tests.unit.cli.helpers import NO_LEADER, refused, run
 
+pytestmark = pytest.mark.slow
+
 
 def test_ask_each_returns_a_response_or_an_error_for_each_endpoint(start):
     first, second = start(2)

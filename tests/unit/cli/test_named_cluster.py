@@ -38,6 +38,7 @@ def test_only_hints_are_rewritten_and_only_once(hint, request):
     assert system.with_own_command(plain) == system.with_own_command(own) == own
 
 
+@pytest.mark.slow
 def test_errors_warnings_notes_and_remedies_name_the_command(named, server):
     run("put", "a/b", "1")
     run("member", "add", "n2", "--peer-urls", "http://127.0.0.2:2380", "--learner")

@@ -22,6 +22,8 @@ from tests.unit.cli.data_directories import opened
 from tests.unit.cli.helpers import run
 from tests.unit.slot_log.datadir.helpers import accepted, backup_bytes
 
+pytestmark = pytest.mark.slow
+
 OUTBOX = "tests.support.outbox:Outbox"
 
 

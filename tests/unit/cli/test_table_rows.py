@@ -12,6 +12,8 @@ from rich.text import Text
 from paxos_rsm.cli.output import print_table
 from paxos_rsm.util.printable import printable
 
+pytestmark = pytest.mark.slow
+
 COLUMNS = ("key", "a value", "number")
 PIECES = [
     "a",

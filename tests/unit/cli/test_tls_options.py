@@ -15,6 +15,7 @@ from tests.unit.cli.helpers import refused, run
 from tests.unit.client.taps import Tap
 
 
+@pytest.mark.slow
 def test_which_connections_use_tls(authority):
     """An endpoint without a scheme uses TLS only with a CA file or --insecure-transport=false."""
     for options, endpoints in (

@@ -218,6 +218,7 @@ async def test_delete_returns_the_number_of_deleted_keys(kv):
     assert await kv.delete("b1", end="b2") == 1  # the end is exclusive
 
 
+@pytest.mark.slow
 async def test_delete_returns_the_deleted_keys_on_request(kv):
     for name in ("a2", "a3", "b1"):  # revisions 2 to 4
         await kv.put(name, name.upper())

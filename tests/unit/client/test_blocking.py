@@ -20,6 +20,8 @@ from tests.integration.waiting import eventually
 from tests.unit.client.programs import in_thread
 from tests.unit.client.threads import run
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_watch_without_a_block_reports_every_change_after_the_call(server):
     def work(kv):
@@ -135,7 +137,6 @@ async def test_closing_the_client_ends_everything(server):
     await in_thread(work)
 
 
-@pytest.mark.slow
 async def test_a_lease_holds_keys_and_reports_its_revocation_as_a_loss(server):
     def work(kv):
         with pytest.raises(LeaseLost), kv.lease(60) as lease:
@@ -161,7 +162,6 @@ async def test_a_lease_holds_keys_and_reports_its_revocation_as_a_loss(server):
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_a_lock_reports_the_loss_of_its_lease_and_can_be_acquired_again(server):
     def work(kv):
         lock = kv.lock("l", ttl_s=2)
@@ -269,7 +269,6 @@ async def test_an_observer_sees_each_campaign_and_proclamation(server):
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_scans_and_transaction_builders_work_in_the_blocking_client(server):
     def work(kv):
         for n in range(40):

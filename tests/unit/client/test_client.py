@@ -132,6 +132,7 @@ async def test_closing_a_namespace_does_not_close_the_client(server):
     assert server.closes == 1  # the session was closed once, by the client
 
 
+@pytest.mark.slow
 async def test_many_threads_share_one_client(server):
     def work():
         with Client(server.endpoint, timeout_s=30) as kv, ThreadPoolExecutor(16) as pool:

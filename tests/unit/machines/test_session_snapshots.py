@@ -283,6 +283,7 @@ def test_a_view_of_what_was_there_before_a_restore_is_not_touched_by_what_comes_
     assert b"".join(view) == expected
 
 
+@pytest.mark.slow
 def test_a_view_is_released_when_it_is_read_closed_or_dropped():
     class Closing(Diary):
         closed = 0

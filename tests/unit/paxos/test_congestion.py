@@ -6,6 +6,8 @@ from paxos_rsm.paxos.congestion import CONGESTED_TIMEOUTS, LinkLoad
 from paxos_rsm.paxos.messages import BULK_BYTES, Accept, Accepted, CatchUpReply, Promise
 from tests.unit.paxos.harness import SETTINGS, led
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT = SETTINGS.election_ticks
 LIMIT = CONGESTED_TIMEOUTS * TIMEOUT
 
@@ -28,7 +30,6 @@ def ticks_as_leader(cluster):
     raise AssertionError("the leader has never given way")
 
 
-@pytest.mark.slow
 def test_the_limit_doubles_with_each_successor_until_the_congestion_ends(monkeypatch):
     monkeypatch.setattr("paxos_rsm.paxos.congestion.DOUBLED_TIMEOUTS", 8 * CONGESTED_TIMEOUTS)
     cluster = congested()
@@ -38,7 +39,6 @@ def test_the_limit_doubles_with_each_successor_until_the_congestion_ends(monkeyp
     assert (ticks_as_leader(cluster) - drain) // LIMIT == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("delay", "stays"), [(TIMEOUT // 2, True), (2 * TIMEOUT, False)])
 def test_a_leader_that_decides_slots_gives_way_only_if_they_are_late(delay, stays):
     cluster, votes = congested(), {}
@@ -190,18 +190,15 @@ def stalls_as_leader(cluster, pause_ticks, count_max):
     return count_max
 
 
-@pytest.mark.slow
 def test_stalls_in_a_quarter_of_the_time_add_up_and_the_successor_keeps_its_doubled_limit():
     cluster = congested()
     assert [stalls_as_leader(cluster, 3 * LIMIT // 2, 5) for _ in range(2)] == [2, 5]
 
 
-@pytest.mark.slow
 def test_rare_stalls_are_forgotten():
     assert stalls_as_leader(congested(), 4 * LIMIT, 3) == 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backlogged", "vote_ticks", "stays"),
     [((2,), 0, True), ((2,), 4, False), ((), 4, True), ((2, 3), 0, False)],
@@ -245,7 +242,6 @@ def test_a_leader_waits_for_a_silent_quorum_with_slow_bulk_data():
     assert 0 < ticks_as_leader(cluster) - SETTINGS.slow_silence_ticks < 2 * TIMEOUT
 
 
-@pytest.mark.slow
 def test_short_stalls_count_from_their_beginning():
     cluster = congested()
     for _ in range(2 * CONGESTED_TIMEOUTS):
@@ -265,7 +261,6 @@ def test_the_hand_over_waits_for_a_large_entry_that_can_no_longer_be_cancelled()
     assert cluster.leaders() == [2]
 
 
-@pytest.mark.slow
 def test_a_doubling_outlasts_a_long_pause_and_halves_the_memory_of_stalls():
     cluster = congested()
     assert stalls_as_leader(cluster, 2 * LIMIT, 5) < 5

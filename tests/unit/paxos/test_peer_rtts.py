@@ -288,6 +288,7 @@ def run_under_load(cluster, ticks):
         cluster.tick()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("backlog_ticks", "is_promoted"), [(0, True), (4 * T, False)])
 def test_a_distant_learner_can_be_promoted_under_load_unless_it_lags(monkeypatch, backlog_ticks, is_promoted):
     """While its heartbeat travels, the leader decides more slots than a near learner may lag by."""

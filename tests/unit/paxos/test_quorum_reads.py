@@ -7,6 +7,8 @@ must be repeated.
 
 from dataclasses import replace
 
+import pytest
+
 from paxos_rsm.paxos.configuration_changes import AddMember
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.paxos.messages import Accept, Accepted, Decide, Heartbeat, ReadReply, ReadRequest
@@ -44,6 +46,7 @@ def test_a_follower_asks_the_acceptors_and_waits_for_a_phase_1_quorum():
     assert cluster.hosts[3].reads == {7: 2}
 
 
+@pytest.mark.slow
 def test_the_leader_confirms_its_own_read_by_a_heartbeat_poll():
     cluster = led()
     cluster.read(1, 7)

@@ -13,6 +13,7 @@ def test_ballots_are_ordered_by_round_then_by_node():
     assert sorted(mixed) == ordered
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=300)))
 def test_frames_come_back_as_they_were(frames):
     assert list(split_frames(join_frames(frames))) == frames

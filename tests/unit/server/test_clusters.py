@@ -16,6 +16,7 @@ pytestmark = simulated
 TOKEN_TTL_S = 2
 
 
+@pytest.mark.slow
 async def test_lock_and_election_waiters_survive_a_leader_crash():
     async with staged_cluster() as (leader, here, there):
         for lease in (1, 2, 3, 4):

@@ -160,6 +160,7 @@ async def check_expiry(config, days, monkeypatch):
         await watch_certificates(config, {}, lambda: times.pop(0))
 
 
+@pytest.mark.slow
 async def test_an_expiring_certificate_is_announced_at_30_and_at_7_days(authority, caplog, monkeypatch):
     """The step back to 90 days stands for a renewal, after which the warnings begin again."""
     config = secure(

@@ -16,6 +16,8 @@ from paxos_rsm.machines.upgrade import FORMAT, THIRD_FORMAT
 from paxos_rsm.services.machine.service_machine import parts_of, upgrades_of
 from tests.support.idioms import ABORT, HARMLESS, HEAD, WRITES, IdiomMember, import_text, listed, service_of
 
+pytestmark = pytest.mark.slow
+
 DEFERRED = "UNAVAILABLE"
 COUNT_AND_ABORT = f"self.count += 1\n{ABORT}"
 REPEATABLE_WRITES = [each for each in listed(WRITES) if not each.startswith(("self.memo", "self.hits"))]
@@ -41,7 +43,6 @@ def random_body(rnd):
     return "\n".join([*parts, ending])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_no_abort_of_random_idioms_changes_a_running_or_a_restarted_member(tmp_path, seed):
     rnd = Random(seed)

@@ -22,7 +22,7 @@ if sys.platform != "linux":
 
 from paxos_rsm.services.machine import child_dump
 
-pytestmark = pytest.mark.filterwarnings("error")
+pytestmark = [pytest.mark.filterwarnings("error"), pytest.mark.slow]
 
 
 class DeclaredTill(ServiceMachine, stubs.TillServicer):
@@ -76,7 +76,6 @@ def test_a_snapshot_has_the_bytes_of_its_time_and_a_digest_needs_no_child(childr
     assert restored(Till(), till).digest() == till.digest()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, SLICE_BYTES, 3 * SLICE_BYTES + 1])
 def test_a_dump_of_any_size(children, size):
     data = os.urandom(size)
@@ -140,7 +139,6 @@ def spin():
         pass
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("dump", "seconds"), [(hang, child_dump.IDLE_S), (spin, child_dump.LIMIT_S)])
 def test_a_hung_child_is_ended(children, caplog, monkeypatch, dump, seconds):
     slices = child_dump.ChildDumper().start(dump)

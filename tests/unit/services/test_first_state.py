@@ -69,6 +69,7 @@ def test_simulate_accepts_a_drawn_key():
     assert simulate(Signing, seeds=1, events=200, hash_seeds=[1]).counts["commands"] > 0
 
 
+@pytest.mark.slow
 def test_the_tester_still_compares_what_each_instance_has_made_of_a_dump():
     keys = iter("abcdefgh")
 

@@ -29,6 +29,7 @@ def leave_garbage():
     return weakref.ref(downloads[0])
 
 
+@pytest.mark.slow
 async def test_garbage_is_freed_when_the_last_thread_has_ended():
     collector = IdleCollector()
     collector.enable()
@@ -43,6 +44,7 @@ async def test_garbage_is_freed_when_the_last_thread_has_ended():
     assert download() is None
 
 
+@pytest.mark.slow
 async def test_a_method_that_begins_meanwhile_postpones_the_collection():
     collector = IdleCollector()
     collector.enable()

@@ -143,6 +143,7 @@ class Helped(Desk):
         return "c"
 
 
+@pytest.mark.slow
 def test_self_has_helpers_and_super():
     class Child(Helped):
         def One(self, request, context):

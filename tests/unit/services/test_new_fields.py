@@ -9,6 +9,8 @@ from paxos_rsm.services.unreplicated.new_fields import refuse_new_fields
 from tests.support.protos import release
 from tests.support.till import noticed, restored
 
+pytestmark = pytest.mark.slow
+
 OLD = """
 syntax = "proto3";
 service Echo { rpc Call(M) returns (M); }

@@ -145,6 +145,7 @@ async def test_a_new_cluster_is_refused():
             pass
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_a_deployment_is_refused_and_the_earlier_code_starts_again(is_killed):
@@ -156,6 +157,7 @@ async def test_a_deployment_is_refused_and_the_earlier_code_starts_again(is_kill
         assert await call(await members.start(0, Fixed), ADD, 1) == 6
 
 
+@pytest.mark.slow
 @simulated
 async def test_code_that_the_cluster_runs_starts_also_after_other_code(monkeypatch, caplog):
     with monkeypatch.context() as earlier_release:

@@ -23,7 +23,7 @@ from tests.stage import settle, simulated, staged, staged_cluster, until
 from tests.support.protos import compiled
 from tests.support.till import ADD, GET, Entry, Till, call_of, outcome, raising
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 
 def call(stage, path, key="", timeout_s=None, metadata=(), **fields):
@@ -141,7 +141,6 @@ async def test_a_query_that_cannot_get_a_new_time_becomes_unavailable(stage):
     assert await call(stage, GET, timeout_s=60) == "UNAVAILABLE"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("waits_first_s", [0, 12])
 async def test_an_unsent_command_becomes_unavailable_without_a_leader_whatever_its_deadline(waits_first_s):
     async with staged(Till(), unary_in_flight_max=1) as stage:
@@ -246,7 +245,6 @@ async def test_calls_with_large_responses_wait_for_memory_before_they_run(path, 
         assert len(runs) == 11
 
 
-@pytest.mark.slow
 async def test_ended_calls_are_freed_without_the_garbage_collector(stage):
     def calls_in_memory():
         return {each for each in gc.get_objects() if type(each) is ServerCall and each.path in (ADD, GET)}

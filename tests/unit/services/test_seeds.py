@@ -15,6 +15,8 @@ from tests.stage import simulated, staged, staged_cluster, until
 from tests.support.lottery import SEED, TIME_MS, Lottery, drawn, of_format_2, seeded, set_time
 from tests.support.till import ADD, Entry, call_of
 
+pytestmark = pytest.mark.slow
+
 
 class Clock:
     def __init__(self):

@@ -133,6 +133,7 @@ async def test_lists_and_watches_do_not_wait_for_each_others_pauses(read, simula
         assert await asyncio.wait_for(length(read(stage)), 1) == 2500
 
 
+@pytest.mark.slow
 async def test_pages_at_the_port_are_small_while_slow_readers_fill_the_memory():
     async with staged(Feed(lambda *run: listing(*run, size_bytes=20_000), 100)) as stage:
         assert (await length(at_port(stage)), stage.machine.runs) == (100, 3)
@@ -156,6 +157,7 @@ async def test_an_exception_that_escapes_from_one_run_stops_no_other_stream(simu
         failing.cancel()
 
 
+@pytest.mark.slow
 async def test_a_list_does_not_rerun_the_watches():
     async with staged(Feed(count=1)) as stage:
         watch = at_port(stage)

@@ -27,6 +27,8 @@ from tests.support.protos import compiled, release
 from tests.support.tallies import SecondTally
 from tests.support.till import ADD, AT, Entry, Till, logged_terms, notice_of, noticed, outcome, restored
 
+pytestmark = pytest.mark.slow
+
 FIELDS = "int32 a = 1; int32 b = 2; string s = 3; optional bool o = 4; Colour c = 5; M inner = 6;"
 PROTO = f"""
 syntax = "proto3";
@@ -352,7 +354,6 @@ class Members:
             self._apply(machine, entry)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(short_or_long(10, 60)))
 def test_members_stay_equal_through_rolling_upgrades_to_random_protos(seed):
     rnd = Random(seed)

@@ -27,6 +27,7 @@ class Depot(ServiceMachine, stubs.DepotServicer):
         return request
 
 
+@pytest.mark.slow
 def test_a_command_takes_five_dumps(monkeypatch):
     depot = stubs.DepotStub(ServiceTester(Depot).channel())
     depot.Put(Label(text="first"))  # the channel tries it as a query

@@ -21,7 +21,7 @@ from tests.stage import settle, simulated, staged, until
 from tests.unit.objects.auction import Auction, Bid
 from tests.unit.server.fakes import enable_auth
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 BIDS = definition_of(Auction).events["bids"]
 BID = definition_of(Auction).methods["bid"]

@@ -20,7 +20,7 @@ from paxos_rsm.slot_log.codec.frames import decode_frame, expire_frame
 from paxos_rsm.slot_log.replica.frames import local_sessions
 from tests.stage import REQUEST_BYTES_MAX, settle, simulated, staged, until
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 
 ONE = b"1"

@@ -172,6 +172,7 @@ def known_backups(stage):
     return report.backup_at_ms, report.backup_due_at_ms - report.backup_at_ms
 
 
+@pytest.mark.slow
 def test_a_backup_counts_at_all_endpoints_but_only_once_it_is_kept(start, tmp_path, monkeypatch):
     stages = start(3)
     line = ("backup", "--to", str(tmp_path), "--endpoints", ",".join(each.endpoint for each in stages))

@@ -16,6 +16,8 @@ from tests.support import shelves
 from tests.support.shelves import Shelf, filled, write_backup_of
 from tests.unit.cli.helpers import ROOT, run, shown
 
+pytestmark = pytest.mark.slow
+
 SHELVES = shelves.__name__
 LOADED, UNLOADABLE, NOT_TESTED, UNUSABLE_CLASS = LoadVerdict
 CHILD_CODE = """
@@ -47,7 +49,6 @@ def saved(tmp_path, monkeypatch):
     return Path(write_backup_of(filled(nut=46), tmp_path / "b.db"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "verdict", "words"),
     [
@@ -73,7 +74,6 @@ def test_the_verdict_tells_a_failing_load_from_a_wrong_class_and_an_unfinished_t
     assert words in printed.err if words else printed.err == ""
 
 
-@pytest.mark.slow
 def test_outdated_or_hanging_code_only_warns(saved, capfd, monkeypatch):
     write_backup_of(filled(shelves.CarefulRename), saved.with_name("new.db"), saved_by="Shelf")
     assert try_to_load(f"{SHELVES}:FailingLoad", saved.with_name("new.db")) is NOT_TESTED
@@ -84,7 +84,6 @@ def test_outdated_or_hanging_code_only_warns(saved, capfd, monkeypatch):
     assert "not finished" in capfd.readouterr().err
 
 
-@pytest.mark.slow
 def test_the_text_of_an_exception_chooses_no_priority_in_the_journal(saved):
     ours, theirs = socket.socketpair()
     with ours, ours.makefile("rb") as journal:

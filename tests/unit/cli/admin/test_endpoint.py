@@ -20,6 +20,7 @@ def members(start):
     return start(2)
 
 
+@pytest.mark.slow
 def test_health_checks_each_endpoint_with_a_linearizable_read(members):
     result = run("endpoint", "health", "--endpoints", ",".join(member.endpoint for member in members))
     assert result.exit_code == 0

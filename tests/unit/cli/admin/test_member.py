@@ -18,6 +18,7 @@ from tests.stage import joining
 from tests.unit.cli.helpers import refused, run, shown
 
 
+@pytest.mark.slow
 def test_list_shows_all_members_from_any_endpoint(start):
     members = start(2)
     assert sorted(run("member", "list", "--endpoints", members[1].endpoint).stdout.splitlines()) == sorted(

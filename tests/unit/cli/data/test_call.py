@@ -96,6 +96,7 @@ def test_arguments_get_their_declared_types(server):
     check_refused(expected, code=1)
 
 
+@pytest.mark.slow
 def test_results_are_plain_json(server):
     """Bytes are given in base64, whose trailing ``=`` must not be mistaken for NAME=VALUE."""
     for data, text in (("aGk=", "hi"), ("aA==", "h"), ("data=aGk=", "hi"), ("aGV5", "hey")):

@@ -83,6 +83,7 @@ def test_put_attaches_keeps_and_drops_a_lease(server):
     assert refused("put", "n", "--ignore-value", code=1) == "Error: etcdserver: key not found\n"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="arguments are bytes on Linux only")
 def test_an_argument_that_is_no_utf8_comes_through(server):
     run("put", b"k\xff".decode("utf-8", "surrogateescape"), "v")

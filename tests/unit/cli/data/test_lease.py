@@ -12,6 +12,8 @@ import pytest
 from paxos_rsm.store.locking import lease_ids
 from tests.unit.cli.helpers import interrupted, refused, run, shown, stored
 
+pytestmark = pytest.mark.slow
+
 
 def test_grant_prints_the_given_or_a_random_id_and_refuses_a_duplicate(server):
     result = run("lease", "grant", "100", "--id", "ff")

@@ -156,6 +156,7 @@ def test_a_timeout_outlasts_a_shorter_outage(server, runs, options, outage, outa
     asyncio.run(tap.stop())
 
 
+@pytest.mark.slow
 def test_the_owner_is_the_value_of_the_key(server):
     assert interrupted("lock", "--owner", "nightly export", "l").stdout.endswith("\nnightly export\n")
 

@@ -3,6 +3,8 @@
 import re
 from random import Random
 
+import pytest
+
 from paxos_rsm.store.machine.types import Compact, Put
 from tests.unit.cli.helpers import queried, run, shown
 
@@ -35,6 +37,7 @@ def test_the_keys_of_a_folder_are_skipped(server):
     assert [(each.range.limit, each.range.keys_only) for each in queried(server)] == [(16, True)] * 2
 
 
+@pytest.mark.slow
 def test_a_pattern_matches_the_full_key_or_its_last_part(server):
     server.execute(*map(Put, (b"a/db/host", b"a/hosts/1", b"b/Host", "b/é".encode(), b"c/\n\xff", b"host")))
     for pattern, keys in {

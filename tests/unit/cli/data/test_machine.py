@@ -36,6 +36,7 @@ def test_a_command_is_submitted_as_it_is(server):
     assert run("submit", stdin=b"\x00\n").stdout_bytes == b"did \x00\n\n"
 
 
+@pytest.mark.slow
 def test_a_query_in_each_format(server):
     assert run("query", "total").stdout == "totaltotal\n"
     assert run("query", "a", "--consistency", "s", "-w", "fields").stdout == '"Result" : "aa"\n'

@@ -14,6 +14,8 @@ from paxos_rsm import Op
 from tests.stage import until
 from tests.unit.cli.helpers import check_refused, interrupted, run, shown, stored
 
+pytestmark = pytest.mark.slow
+
 
 class Store:
     """A server and a client for keys below ``app/``."""
@@ -112,7 +114,6 @@ def test_a_write_between_the_revision_and_the_deletion_stays(store):
     assert store.values()["c"] == "1"
 
 
-@pytest.mark.slow
 def test_needs_only_the_permissions_for_the_prefix(store):
     def type_in(line):
         return output_of(*line.split())

@@ -18,6 +18,8 @@ from paxos_rsm.client.cluster.members import MemberStatus
 from paxos_rsm.net.builtin.codes import StatusCode
 from tests.unit.cli.helpers import run, shown
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def members(start):
@@ -55,7 +57,6 @@ def test_json_shows_every_member_from_any_endpoint(members):
     assert [list(row) for row in rows] == [list(rows[0])] * 3
 
 
-@pytest.mark.slow
 def test_without_a_quorum_the_missing_members_are_named(members):
     asyncio.run(members[0].crash())
     for line in (["put", "a", "1", "--command-timeout", "1s"], ["status"]):
@@ -70,7 +71,6 @@ def test_an_endpoint_without_a_member_has_a_row_but_is_not_needed_for_a_quorum(s
     assert [(row["name"], row["endpoint"]) for row in rows[1:]] == [(None, nobody)]
 
 
-@pytest.mark.slow
 def test_table_simple_and_fields_show_each_member(members):
     first, second = (asyncio.run(each.call("paxos_rsm.v1.Admin/Status digest: true")) for each in members[:2])
 
@@ -159,7 +159,6 @@ def test_the_class_of_a_raw_machine_is_named_for_the_servers_that_report_it(star
     assert [row["machine_class"] for row in shown("status")] == [name, name, None]
 
 
-@pytest.mark.slow
 def test_the_versions_of_a_raw_machine_are_shown(start):
     machines = iter([type("Queue", (WorkQueue,), {"code_version": each})() for each in (8, 7, 8)])
     first, _, older = start(3, make_machine=lambda: next(machines))
@@ -172,7 +171,6 @@ def test_the_versions_of_a_raw_machine_are_shown(start):
     assert versions == [(8, 7), (7, 7), (None, None)]
 
 
-@pytest.mark.slow
 def test_different_states_are_a_warning_that_keeps_the_exit_code(start):
     members = start(3, make_machine=Counter)
     assert "differs" not in run("status").stderr

@@ -136,6 +136,7 @@ async def test_a_source_that_has_jumped_since_the_backup_is_refused():
             await copy_all([GlobalOptions(endpoints=tuple(each.endpoints)) for each in (source, copy)])
 
 
+@pytest.mark.slow
 async def test_a_revision_that_the_watch_skips_is_reported_as_compacted(clusters, monkeypatch):
     source, copied, settings = clusters
     watch = MirroredCluster.watch

@@ -29,6 +29,7 @@ def member(number, *urls):
     return admin_pb2.MemberStatus(member_id=number, name=f"n{number}", client_urls=urls)
 
 
+@pytest.mark.slow
 async def test_a_member_that_is_down_is_listed_last_with_its_error():
     async with staged_cluster() as stages:
         await stages[1].crash()
@@ -41,6 +42,7 @@ async def test_a_member_that_is_down_is_listed_last_with_its_error():
             assert (silent.endpoint, silent.role) == (stages[1].endpoint, "")
 
 
+@pytest.mark.slow
 async def test_a_status_request_that_times_out_is_reported_as_an_error(server):
     server.says("Status", None)  # never answers
     rows = await ask_members([server.endpoint], 0.2)

@@ -162,6 +162,7 @@ async def test_a_refused_opening_is_raised_and_the_party_does_not_count(kv, othe
     assert await asyncio.gather(first, other.barrier("b", 2).wait()) == [0, 1]
 
 
+@pytest.mark.slow
 async def test_other_keys_below_the_name_are_no_parties(kv):
     await kv.put("b/1", "2 (member)")
     inner = await arrive(kv.barrier("b/inner", 2), timeout_s=2)

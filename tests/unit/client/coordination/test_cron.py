@@ -106,6 +106,7 @@ def test_a_process_that_starts_during_a_change_knows_the_times_around_it(now, la
     assert list(timetable("30 2 * * *", BERLIN).interval_at(now_ms)) == expected
 
 
+@pytest.mark.slow
 async def test_the_first_run_is_at_the_next_scheduled_time(fleet, clock):
     clock("2027-01-01 02:30:50")
     fleet.work_s = 0

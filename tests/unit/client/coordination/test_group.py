@@ -119,6 +119,7 @@ async def test_a_member_that_cannot_register_again_warns_once(kv, monkeypatch, c
         assert await group.wait({}) == {"a": b""}
 
 
+@pytest.mark.slow
 async def test_closing_the_client_leaves_the_group(kv, server):
     other = AsyncClient(server.endpoint)
     async with other.namespace("app/").group("g", "a"):

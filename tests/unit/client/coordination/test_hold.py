@@ -17,7 +17,7 @@ from tests.unit.client.coordination.contenders import ann, until_queued
 from tests.unit.client.interrupted import Desks
 from tests.unit.store.locking.contenders import begin, expire, granted, keys, watched
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 TTL_S = 300
 """So long that no keep-alive brings the news."""
@@ -83,7 +83,6 @@ ENDS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("end", ENDS)
 async def test_each_end_sets_lost_and_frees_the_lock(kv, stage, end):
     """Each kind of hold is tried with its own or the caller's lease, before or after it watches its key."""
@@ -188,7 +187,6 @@ async def test_a_lost_lock_or_leadership_can_be_acquired_again(kv, stage):
         holder.abandon()
 
 
-@pytest.mark.slow
 async def test_a_queued_waiter_outlasts_an_outage(kv, stage):
     holder = await holding(kv, "lock")
     waiting = await begin(kv.lock("l", ttl_s=2).acquire())
@@ -200,7 +198,6 @@ async def test_a_queued_waiter_outlasts_an_outage(kv, stage):
     await waiting
 
 
-@pytest.mark.slow
 async def test_resigning_ends_a_campaign(kv, stage):
     holder, candidate = await holding(kv, "election"), kv.election("l")
     waiting = await begin(candidate.campaign("me"))
@@ -244,7 +241,6 @@ async def test_a_failing_callback_does_not_keep_the_key(kv, stage, caplog):
 # ---- max_hold_s ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "reader"])
 async def test_a_hold_ends_after_max_hold_s(kv, stage, caplog, kind, is_shared):
@@ -289,7 +285,6 @@ async def test_permissions_below_the_name_suffice(stage):
         assert holders[1].held
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("line", ["UserDelete name: 'ann'", "UserRevokeRole name: 'ann' role: 'r'"])
 @pytest.mark.usefixtures("kv")
 async def test_a_holder_that_loses_its_rights_stops_and_lets_the_lock_expire(stage, line):
@@ -332,7 +327,6 @@ async def test_a_timeout_without_an_answer_from_a_server_is_not_reported_as_busy
         stage.release()
 
 
-@pytest.mark.slow
 async def test_a_full_store_is_named_and_logged_once(caplog):
     async with (
         staged(quota_backend_bytes=100_000, auto_compaction_retention="0") as stage,
@@ -354,7 +348,6 @@ async def test_a_full_store_is_named_and_logged_once(caplog):
         assert await waiting
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [None, 0, 0.5])
 async def test_locks_and_elections_refuse_the_name_of_a_group(kv, stage, timeout_s):
     async with kv.group("g", "w1"):
@@ -383,7 +376,6 @@ async def test_an_owner_that_resembles_a_member_still_excludes(kv):
             await kv.lock("l").acquire(timeout_s=2)
 
 
-@pytest.mark.slow
 async def test_a_failed_release_is_logged_by_a_block_and_raised_by_release(kv, stage, caplog):
     async with kv.lock("l", ttl_s=TTL_S):
         stage.hold()  # the server commits nothing until stage.release()

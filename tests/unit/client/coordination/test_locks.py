@@ -198,6 +198,7 @@ async def test_try_acquire_writes_a_key_only_if_it_gets_a_permit(kv, stage, limi
     assert len(await kv.leases()) == limit
 
 
+@pytest.mark.slow
 async def test_concurrent_calls_of_try_acquire_get_all_free_permits(kv):
     admitted = await asyncio.gather(*(kv.semaphore("l", 12).try_acquire() for _ in range(16)))
     assert admitted.count(True) == len(await all_keys(kv)) == 12

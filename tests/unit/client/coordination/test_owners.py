@@ -19,6 +19,8 @@ from tests.unit.client.programs import in_thread
 from tests.unit.client.threads import run
 from tests.unit.store.locking.contenders import begin, keys
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def kv(stage):
@@ -131,7 +133,6 @@ async def test_a_block_releases_what_it_has_acquired_again(kv, stage):
     assert not keys(stage)
 
 
-@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("ending", ["busy", "refused", "wrong timeout", "cancelled", "released", "lost"])
 async def test_a_caller_whose_attempt_is_over_cannot_release_the_hold_of_another(kv, ending):
@@ -167,7 +168,6 @@ async def test_a_caller_whose_attempt_is_over_cannot_release_the_hold_of_another
     await holding
 
 
-@pytest.mark.slow
 async def test_a_helper_of_a_lost_hold_neither_sees_nor_releases_the_next_one(server):
     """The helper thread works for the main thread's hold. The rival acquires the same lock object."""
 
@@ -219,7 +219,6 @@ async def test_a_block_does_not_wait_for_itself_through_another_object(kv, caplo
     assert "'m' is held by this caller" in caplog.text
 
 
-@pytest.mark.slow
 async def test_threads_share_a_semaphore_and_pass_their_holds_to_helpers(server):
     def work(kv):
         semaphore, all_in = kv.semaphore("s", 3), threading.Barrier(3)
@@ -239,7 +238,6 @@ async def test_threads_share_a_semaphore_and_pass_their_holds_to_helpers(server)
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_a_thread_that_lost_the_lock_never_sees_the_next_token(server):
     def work(kv):
         lock, entered, leave = kv.lock("l", raise_if_lost=False), threading.Event(), threading.Event()
@@ -268,7 +266,6 @@ async def test_a_thread_that_lost_the_lock_never_sees_the_next_token(server):
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_a_blocking_lock_decorates_plain_functions_but_no_coroutines_or_generators(server):
     def work(kv):
         report = kv.lock("l", timeout_s=0)(lambda text: text)
@@ -282,7 +279,6 @@ async def test_a_blocking_lock_decorates_plain_functions_but_no_coroutines_or_ge
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server):
     def body():
         yield "target"
@@ -304,7 +300,6 @@ async def test_a_decorator_holds_the_lock_while_the_body_runs_or_refuses(server)
     await run(server, work)
 
 
-@pytest.mark.slow
 async def test_a_block_that_outlives_its_client_reports_a_loss_and_no_failed_call(server):
     def work(of_lease, of_lock):
         kv = Client(server.endpoint, timeout_s=30)
@@ -430,7 +425,6 @@ async def test_a_caller_whose_acquire_was_never_awaited_cannot_release_another_h
 
 
 @simulated
-@pytest.mark.slow
 async def test_garbage_collection_of_an_open_block_does_not_release_its_lock(kv, stage):
     await AsyncExitStack().enter_async_context(kv.lock("l"))
     gc.collect()
@@ -439,7 +433,6 @@ async def test_garbage_collection_of_an_open_block_does_not_release_its_lock(kv,
 
 
 @simulated
-@pytest.mark.slow
 async def test_finished_callers_leave_nothing_in_a_shared_object(kv):
     async def request():
         with suppress(Busy):
@@ -589,7 +582,6 @@ async def token_from(lock):
     return await lock.acquire()
 
 
-@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("way", ["owner", "child", "token", "stack"])
 async def test_the_release_of_a_lost_hold_cancels_the_refused_release(kv, stage, way):
@@ -634,7 +626,6 @@ async def test_a_surplus_release_does_not_count_for_later_holds(kv, stage):
             await semaphore.release(token=token)
 
 
-@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("wrap", [asyncio.shield, partial(asyncio.wait_for, timeout=5)])
 @pytest.mark.parametrize("is_writer", [False, True])
@@ -665,7 +656,6 @@ async def test_a_task_started_earlier_cannot_release_the_latest_hold_even_throug
 
 
 @simulated
-@pytest.mark.slow
 @pytest.mark.parametrize("is_parent", [False, True])
 async def test_releases_without_tokens_take_linear_work(kv, stage, monkeypatch, is_parent):
     async def lookups_for(count):

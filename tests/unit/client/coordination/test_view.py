@@ -247,6 +247,7 @@ async def test_wait_ignores_writes_that_change_nothing(kv):
         await view.wait(known, timeout_s=3)
 
 
+@pytest.mark.slow
 async def test_callbacks_get_changes_until_they_are_removed_and_survive_errors(kv, caplog):
     view, seen = await kv.view("f/"), []
 

@@ -132,6 +132,7 @@ async def test_a_copy_ignores_a_server_of_another_cluster(stream, servers):
     assert other.kept_alive
 
 
+@pytest.mark.slow
 async def test_a_default_lock_survives_servers_that_answer_four_seconds_late(servers):
     def begin(method, call):
         method.begin(call)

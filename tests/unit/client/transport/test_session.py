@@ -120,6 +120,7 @@ async def test_order_and_exactly_once_hold_while_streams_break_again_and_again(
     assert sum(server.streams for server in servers) > 3
 
 
+@pytest.mark.slow
 async def test_an_idle_stream_or_session_that_is_lost_is_replaced_at_the_next_call(
     cluster, server, connect, machine
 ):
@@ -169,6 +170,7 @@ async def test_a_server_without_a_leader_is_left_for_another(start_server, conne
     assert (one.streams, two.streams) == (1, 1)
 
 
+@pytest.mark.slow
 async def test_a_client_stays_with_a_busy_server_that_does_not_read(start_cluster, start_server, connect):
     busy = await start_cluster(pending_bytes_max=1 << 20)
     server, node = await start_server(busy), busy._replica_loop.replica.node

@@ -64,6 +64,7 @@ async def test_a_busy_server_is_left_only_after_it_has_answered_what_it_accepted
     assert server.streams == 2
 
 
+@pytest.mark.slow
 async def test_a_permanently_refused_frame_ends_the_session(server, connect):
     caller = connect(server)
     server.refuse("submit", StatusCode.INVALID_ARGUMENT, "larger than 10 bytes")

@@ -43,6 +43,7 @@ async def test_a_watch_gets_no_event_of_the_new_cluster(kv, server, other, ances
             await watch.next()
 
 
+@pytest.mark.slow
 async def test_a_view_gains_no_key_of_a_wiped_cluster(kv, server, other):
     await kv.put("flags/old")
     async with await kv.view("flags/") as view:

@@ -173,6 +173,7 @@ async def test_a_quiet_range_advances_whatever_else_is_on_the_stream(server, cli
         assert not busy._subscription.ended
 
 
+@pytest.mark.slow
 async def test_events_that_overtake_the_check_after_a_reconnection_end_no_watch(server, client_of):
     """The next server lags, so the client reads the store's revision. A put and a new watch overtake that read."""
 

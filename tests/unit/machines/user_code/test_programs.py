@@ -87,6 +87,7 @@ def test_no_release_changes_a_program(tmp_path):
     assert printed_by(tmp_path, "shop.py") == GOLDEN
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has another syntax for TZ")
 def test_the_time_zone_and_optimization_are_parts(tmp_path):
     write(tmp_path, GOLDEN_FILES)

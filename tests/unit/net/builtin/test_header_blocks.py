@@ -103,6 +103,7 @@ def test_huffman_strings_decode_as_in_the_library():
         assert outcome(decode_huffman, encoded) == outcome(huffman_table.decode_huffman, encoded), encoded
 
 
+@pytest.mark.slow
 def test_new_trace_ids_need_no_library_and_evict_no_block(monkeypatch):
     encoder, decoder = Encoder(), HeaderDecoder(1 << 20)
     encoder.header_table_size = 0

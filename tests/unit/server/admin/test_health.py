@@ -58,6 +58,7 @@ async def test_nothing_is_served_without_a_leader_or_while_the_state_is_not_here
     assert await next_status(stream) == SERVING
 
 
+@pytest.mark.slow
 async def test_a_server_that_is_behind_is_ready_after_its_first_successful_read(stage):
     service = stage.server._services.api.health
     read = Mock(wraps=partial(until_readable, stage.replica), side_effect=Unavailable("no answer"))

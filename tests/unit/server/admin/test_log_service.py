@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from examples.inventory import Inventory
 from paxos_rsm import Op
 from paxos_rsm.net.builtin.codes import StatusCode
@@ -58,6 +60,7 @@ async def test_a_compaction_in_the_middle_of_a_page_ends_it(stage, monkeypatch):
     assert (await stage.refused(f"Admin/Log slot: {first + 1}"))[0] == StatusCode.OUT_OF_RANGE
 
 
+@pytest.mark.slow
 async def test_objects_show_their_methods_and_leases_their_expiry():
     async with staged(load_store({"shop": Inventory})) as stage, stage.client() as client:
         shop = client.object(Inventory, "shop")

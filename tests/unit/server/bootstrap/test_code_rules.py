@@ -23,7 +23,7 @@ from tests.support.rollouts import Members, running
 from tests.support.tallies import Tally
 from tests.support.till import Till
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 
 class Timed(Tally, SimpleVersionedMachine):
@@ -83,7 +83,6 @@ async def problems(stage):
 # ---- raw state machines --------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_a_member_with_another_program_is_refused_and_named_until_it_goes_back(caplog):
     async with raw_cluster() as members:
         other = await members.deploy(2, NEW)
@@ -99,7 +98,6 @@ async def test_a_member_with_another_program_is_refused_and_named_until_it_goes_
         assert not (await members.overview()).problems
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("base", [Tally, Timed])
 async def test_a_gated_version_joins_the_earlier_one_and_can_go_back(base):
     async with raw_cluster(old := release("Old", base)) as members:
@@ -108,7 +106,6 @@ async def test_a_gated_version_joins_the_earlier_one_and_can_go_back(base):
         assert await (await members.deploy(2, old)).server.submit(b"1") == b"7"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("base", [Tally, Timed])
 @pytest.mark.parametrize(
     "versions", [{"code_version": 2}, {"code_version": 3, "oldest_compatible_version": 2}]
@@ -134,7 +131,6 @@ async def test_older_code_does_not_start_after_newer_code_without_a_promise():
             await members.deploy(0, release("Old", Tally))
 
 
-@pytest.mark.slow
 async def test_a_version_that_its_peers_have_refused_can_go_back():
     async with raw_cluster() as members:
         await members.deploy(2, RAISED)
@@ -144,7 +140,6 @@ async def test_a_version_that_its_peers_have_refused_can_go_back():
         assert await (await members.deploy(2, OLD)).server.submit(b"1") == b"7"
 
 
-@pytest.mark.slow
 async def test_a_refused_version_goes_back_only_to_the_one_that_has_saved_the_snapshot():
     async with raw_cluster(release("New", Tally, code_version=2)) as members:
         await members.deploy(2, release("Newer", Tally, code_version=3))
@@ -170,7 +165,6 @@ async def begin_gated_upgrade_in(earlier_record, members):
     assert await members[2].server.submit(b"1") == b"6"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("earlier_record", [as_of_0_12, as_of_0_13])
 async def test_a_program_keeps_its_promise_from_an_earlier_release_on_every_member(earlier_record):
     async with raw_cluster() as members:
@@ -180,7 +174,6 @@ async def test_a_program_keeps_its_promise_from_an_earlier_release_on_every_memb
         assert await (await members.deploy(1, RAISED)).server.submit(b"1") == b"8"
 
 
-@pytest.mark.slow
 async def test_the_promise_from_an_earlier_release_does_not_cover_the_next_program():
     async with raw_cluster() as members:
         await begin_gated_upgrade_in(as_of_0_13, members)
@@ -188,7 +181,6 @@ async def test_the_promise_from_an_earlier_release_does_not_cover_the_next_progr
         await until(lambda: members[0].replica.peers.turned_away)
 
 
-@pytest.mark.slow
 async def test_members_that_have_differed_since_0_12_stay_together():
     async with raw_cluster() as members:
         for member in members:
@@ -204,7 +196,6 @@ async def test_members_that_have_differed_since_0_12_stay_together():
         await until(lambda: members[0].replica.peers.turned_away)
 
 
-@pytest.mark.slow
 async def test_what_sessions_log_during_a_full_stop_does_not_hold_up_changed_code():
     async with raw_cluster() as members:
         leader = members[0]
@@ -223,7 +214,6 @@ async def test_what_sessions_log_during_a_full_stop_does_not_hold_up_changed_cod
         assert await members[0].server.submit(b"1") == b"6"
 
 
-@pytest.mark.slow
 async def test_a_follower_learns_the_last_decision_before_it_stops():
     async with raw_cluster() as members:
         node = members[2].node
@@ -243,7 +233,6 @@ async def test_a_follower_learns_the_last_decision_before_it_stops():
         assert (await members.start(2, NEW)).machine.total == 6
 
 
-@pytest.mark.slow
 async def test_an_undecided_command_admits_only_the_same_code_or_a_gated_version():
     async with raw_cluster() as members:
         leader = members[0]

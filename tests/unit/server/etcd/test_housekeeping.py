@@ -106,6 +106,7 @@ async def test_the_leader_compacts_by_itself(caplog):
         assert commands(stage) == 1, "there is nothing new to compact"
 
 
+@pytest.mark.slow
 async def test_an_idle_server_drops_what_was_compacted():
     async with staged() as stage:
         await stage.set_leader(False)

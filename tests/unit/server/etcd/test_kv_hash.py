@@ -3,6 +3,8 @@
 import asyncio
 from itertools import count
 
+import pytest
+
 from paxos_rsm.calls import pace
 from paxos_rsm.server.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.store.codec import KvCodec
@@ -57,6 +59,7 @@ def test_which_revisions_can_be_hashed_follows_etcd():
     assert answers == {-1: None, 0: None, 1: COMPACTED, 3: None, 4: None, 6: None, 7: FUTURE_REVISION}
 
 
+@pytest.mark.slow
 async def test_hashing_yields_to_other_tasks_and_ignores_their_writes(monkeypatch):
     monkeypatch.setattr(pace, "thread_time", count().__next__)
     puts = [Put(b"%05d" % number, b"v") for number in range(5_000)]

@@ -11,7 +11,7 @@ from tests.calls import RawStream
 from tests.stage import settle, simulated
 from tests.unit.store.locking.contenders import campaign
 
-pytestmark = simulated
+pytestmark = [simulated, pytest.mark.slow]
 
 REQUIRES_LEADER = [("hasleader", "true")]
 NO_LEADER = (StatusCode.UNAVAILABLE, "etcdserver: no leader")

@@ -184,6 +184,7 @@ def backup_in(data):
     return backup.head, list(read_slices(file, backup))
 
 
+@pytest.mark.slow
 async def test_a_snapshot_has_the_state_at_its_start_and_ends_with_its_sha256(stage):
     for number in range(2_000):
         stage.machine.execute(Put(b"key%d" % number, b"v" * 500))

@@ -185,6 +185,7 @@ async def refusal(stage, method, data):
     return f"{code.name} {details}"
 
 
+@pytest.mark.slow
 async def test_invalid_requests_are_refused_with_etcds_status_and_message(stage):
     logged_slots = 0
     for expected, lines in REFUSED.items():

@@ -63,6 +63,7 @@ async def test_a_new_leader_rearms_a_lease_and_then_renews_it_in_memory(cluster,
     assert successor.loop.replica.machine.session_count == sessions
 
 
+@pytest.mark.slow
 async def test_only_the_shortest_leases_are_rearmed(cluster, monkeypatch):
     leader, successor, _ = cluster
     monkeypatch.setattr(store_leases, "REARMED_MAX", 1)
@@ -72,6 +73,7 @@ async def test_only_the_shortest_leases_are_rearmed(cluster, monkeypatch):
     assert (await renew(successor), armings(successor)) == (60, {7: 4, 8: 3})
 
 
+@pytest.mark.slow
 async def test_a_lease_in_a_recovered_entry_is_rearmed(cluster):
     leader, successor, _ = cluster
     lose(leader, Accepted)
@@ -127,6 +129,7 @@ async def test_a_lagging_follower_renews_no_revoked_lease(cluster):
     assert await renew(follower) == 0
 
 
+@pytest.mark.slow
 async def test_a_lease_may_be_replaced_during_the_poll(cluster):
     leader, _, follower = cluster
     lose(follower, Accept, CatchUpReply)

@@ -104,6 +104,7 @@ async def test_the_conversion_ends_when_its_client_has_left(converted, monkeypat
     assert len(converted) < 3 * STEP_PARTS
 
 
+@pytest.mark.slow
 async def test_a_nested_transaction_over_grpc_is_refused_before_it_is_decoded(monkeypatch):
     txn = pb.TxnRequest.FromString(message_of(pb.TxnRequest, nested(GET, 42)))
     async with gateway() as http:

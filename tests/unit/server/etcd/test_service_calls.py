@@ -42,6 +42,7 @@ async def test_no_leader_is_reported_at_once_with_hasleader_or_a_short_deadline(
                 assert await stage.refused(line, **options) == (Code.UNAVAILABLE, "etcdserver: no leader")
 
 
+@pytest.mark.slow
 async def test_a_command_that_times_out_before_it_is_submitted_is_never_executed(stage):
     stage.hold()
     own = OwnSessions(stage.replica, stage.config.tuning)  # its sessions cannot be opened

@@ -349,6 +349,7 @@ def calls_of_migration(count):
     return pstats.Stats(profile).total_calls
 
 
+@pytest.mark.slow
 def test_a_shared_container_is_checked_once():
     assert calls_of_migration(400) < 6 * calls_of_migration(100)
 

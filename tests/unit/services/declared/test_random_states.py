@@ -138,6 +138,7 @@ def test_the_states_have_sharing_long_chains_and_parts_of_messages():
         assert dumps.count(mark) >= 3, mark
 
 
+@pytest.mark.slow
 def test_the_dumps_never_change():
     assert hash_of_dumps(SEEDS, RandomState) == HASH_OF_DUMPS
     assert hash_of_dumps(SEEDS, RandomTextState) == HASH_WITH_TEXTS

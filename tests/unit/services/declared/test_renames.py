@@ -144,6 +144,7 @@ def test_the_refusal_names_the_entries_that_match_nothing(old, new):
         load(later(cls, {"Job.limit": "top"}, {old: new, "Job.top": "most"}), JOBS)
 
 
+@pytest.mark.slow
 def test_a_rename_needs_no_conversion_but_gives_the_same_state():
     class Pair2(NamedTuple):
         right: Any
@@ -174,6 +175,7 @@ def test_a_dict_that_names_no_field_is_refused(table):
         declared(version(2, {"value": Color}, migrations=table))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {3: unchanged}])
 def test_a_renamed_method_keeps_its_calls_and_an_undo_keeps_the_new_names(more):
     class Old(ServiceMachine, stubs.VaultServicer):

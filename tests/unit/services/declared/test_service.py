@@ -22,6 +22,8 @@ from paxos_rsm.services.machine.snapshots import snapshot_of_dump
 from paxos_rsm.testing import ServiceTester, SimulationFailed, simulate
 from tests.support.declared_states import Box, Label, stubs
 
+pytestmark = pytest.mark.slow
+
 AT = Position(1, 0)
 
 
@@ -240,7 +242,6 @@ class Outdated(Depot):
         return Label(text=str(self.count))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cls", "words"), [(Undeclared, r"self\.boxes\[0\]\.typo"), (Outdated, "cached_property")]
 )
@@ -308,6 +309,5 @@ def test_a_listed_cache_a_constructor_and_a_test_may_change_the_class():
     assert put(tester, "b").text == "5"
 
 
-@pytest.mark.slow
 def test_simulate_passes_a_correct_service():
     simulate(Depot, seeds=1, events=300, hash_seeds=())

@@ -97,6 +97,7 @@ def test_a_shared_object_has_the_hash_of_its_copies(value):
     assert hash_of_values(shared) == hash_of_values(copied)
 
 
+@pytest.mark.slow
 def test_different_values_have_different_hashes():
     values = [
         *(

@@ -176,6 +176,7 @@ def test_a_number_may_have_more_digits_than_python_converts():
     assert restored([10**5000]) == [10**5000]
 
 
+@pytest.mark.slow
 def test_a_dump_leaves_nothing_to_the_garbage_collector():
     shared = [1]
     service = holding([Box(shared), Box(shared), Crate(label={"text": "a"})])

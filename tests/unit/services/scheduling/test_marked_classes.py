@@ -247,6 +247,7 @@ HARMFUL = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", HARMFUL)
 def test_any_other_change_needs_a_migration_only_while_calls_are_pending(body):
     assert loaded(body, is_pending=False).seen == []

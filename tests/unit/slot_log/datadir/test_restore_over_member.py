@@ -104,6 +104,7 @@ def test_a_missing_directory_is_created_and_nothing_is_set_aside():
     assert start(files) == "new"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", list(CrashMode))
 def test_after_a_power_failure_the_server_is_old_or_new_or_refuses_to_start(mode):
     disk = used_disk()

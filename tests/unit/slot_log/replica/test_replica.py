@@ -148,6 +148,7 @@ def test_reads_that_arrived_meanwhile_need_another_turn(servers):
     assert len(served) == 1
 
 
+@pytest.mark.slow
 def test_the_durable_promise_changes_only_after_the_sync(servers):
     number = servers.others[0]
     replica = servers[number]
@@ -381,6 +382,7 @@ def led_by_the_first(count):
     return servers
 
 
+@pytest.mark.slow
 def test_a_leader_held_up_by_a_disk_leaves_if_another_member_hears_more_quick_ones():
     servers = led_by_the_first(5)
     client = servers.open(3)

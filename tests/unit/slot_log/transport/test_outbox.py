@@ -4,6 +4,7 @@ is sent in pieces.
 
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -169,6 +170,7 @@ def test_clear_forgets_a_message_half_sent():
     assert [message for frame in drain(outbox) for message in frame] == [accept(2, 2_000)]
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32 - 1))
 def test_nothing_is_lost_doubled_or_reordered_within_a_lane(seed):
     rng = Random(seed)

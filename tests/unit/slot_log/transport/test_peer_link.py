@@ -253,6 +253,7 @@ async def test_the_hello_is_made_again_for_every_stream():
     assert first.theirs.process == second.theirs.process
 
 
+@pytest.mark.slow
 async def test_a_stream_that_was_ended_here_while_a_write_waited_is_followed_by_another():
     peer, port = await caller()
     async with serving(port, member := Member2()):

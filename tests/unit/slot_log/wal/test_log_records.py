@@ -177,6 +177,7 @@ def test_the_longest_payload_is_legal():
     assert FORMAT.read(b"".join(parts), 0).row == row(payload)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32 - 1))
 def test_torn_is_torn_and_damaged_is_damaged_whatever_the_payload(seed):
     rng = Random(seed)

@@ -27,6 +27,7 @@ def test_random_stores_survive_a_round_trip():
         assert content(again) == content(machine), f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_writes_during_an_export_do_not_change_the_exported_state():
     machine = KeyValueMachine(KvCodec())
     for number in range(3_000):

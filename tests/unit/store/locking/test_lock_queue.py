@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from paxos_rsm.net.builtin.codes import StatusCode as Code
 from paxos_rsm.store.machine.store import MultiVersionStore
 from paxos_rsm.store.machine.types import DeleteRange, Put
@@ -38,6 +40,7 @@ async def test_contenders_get_the_lock_in_the_order_of_arrival_and_a_release_wak
         assert not any(call.done() for call in calls)
 
 
+@pytest.mark.slow
 async def test_a_waiter_that_gives_up_in_the_middle_does_not_let_the_next_one_in(stage):
     _, second, third = await queue(stage, 1, 2, 3)
     second.cancel()
@@ -56,6 +59,7 @@ async def test_a_waiter_fails_if_its_key_is_deleted_and_created_again(stage):
     assert keys(stage) == [b"l/2"]
 
 
+@pytest.mark.slow
 async def test_contenders_of_the_client_and_of_the_server_exclude_each_other(stage):
     tokens, holders = [], set()
 

@@ -23,6 +23,8 @@ from paxos_rsm.util.os.outputs import (
 )
 from tests.support.journal import PlayedJournal, entries_in
 
+pytestmark = pytest.mark.slow
+
 PIECES = st.sampled_from(["<0>", "\n", "\0", "é", "𝄞", "x", "<0>" * 17_000, "€" * 17_000])
 
 

@@ -22,6 +22,7 @@ async def http():
         yield each
 
 
+@pytest.mark.slow
 async def test_the_token_is_in_the_header_authorization(http):
     enable_auth(http.stage.machine)
     put = {"key": b64(b"a"), "value": b64(b"1")}

@@ -31,6 +31,7 @@ async def test_a_large_response_is_the_same_json_in_parts():
         assert await http.post("/v3/kv/txn", request) == (200, expected)
 
 
+@pytest.mark.slow
 async def test_a_large_event_is_one_message_of_a_websocket():
     async with gateway() as http:
         value = bytes(range(256)) * 2_000

@@ -224,6 +224,7 @@ async def test_a_half_closed_stream_is_served_until_its_last_watch_ends(server):
 # ---- progress ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_progress_is_never_ahead_of_events(server):
     """No event may follow a progress response that has already covered its revision."""
     server.hub.slice_records = 3  # so that the watches need many turns for the history
@@ -436,6 +437,7 @@ async def test_a_large_response_is_fragmented_only_for_watches_that_allow_it():
         assert await cut.line() == "0 @3: put k=small"
 
 
+@pytest.mark.slow
 async def test_queued_revisions_share_responses_and_none_is_split(server):
     stream = server.stream()
     await stream.created(b"k", range_end=b"l")
@@ -494,6 +496,7 @@ async def test_a_slow_reader_costs_one_buffer_and_misses_nothing():
         assert seen == {number: list(range(2, 102)) for number in (0, 1)}
 
 
+@pytest.mark.slow
 async def test_a_watch_from_a_future_revision_gets_no_progress_before_it(server):
     """After a reconnection, etcd's clients would ask for events from that revision on."""
     stream = server.stream()

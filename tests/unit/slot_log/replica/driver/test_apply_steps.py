@@ -81,6 +81,7 @@ async def test_a_command_that_fails_during_the_stop_is_reported():
         assert not await stage.loop.take_last_snapshot()
 
 
+@pytest.mark.slow
 async def test_a_start_finishes_the_backlog(monkeypatch):
     async with staged(Journal()) as first:
         first.loop.replica.snapshot_policy.wants_first_snapshot = False

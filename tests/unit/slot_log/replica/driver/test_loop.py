@@ -96,6 +96,7 @@ def test_an_event_loop_that_is_busy_knows_how_late_it_is(library, tmp_path):
         runner.run(story())
 
 
+@pytest.mark.slow
 async def test_three_form_and_go_on_when_the_leader_is_gone(loops):
     first, *others = loops
     leading = []
@@ -109,6 +110,7 @@ async def test_three_form_and_go_on_when_the_leader_is_gone(loops):
     assert others[1].replica.machine.query(b"") == b"a"
 
 
+@pytest.mark.slow
 async def test_any_server_ends_the_sessions_of_a_user(loops):
     leader, *others = loops
     ann, other = Sink(), Sink()
@@ -269,6 +271,7 @@ async def test_a_wiped_server_that_learns_of_a_cluster_formed_without_it_stops(s
         await stage._stop()
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_broken_invariant_stops_the_server():
     async with stopped_by(InvariantViolation, "slot 1") as stage:

@@ -28,6 +28,8 @@ from tests.unit.paxos.harness import members
 from tests.unit.slot_log.replica.harness import Journal
 from tests.unit.slot_log.replica.journals import SNAPSHOTS, status, stopped_by, take_snapshot, write
 
+pytestmark = pytest.mark.slow
+
 KIB = 1024
 
 
@@ -96,7 +98,6 @@ def copied(source, to, slot, size):
     return FinishFetch(slot, size)
 
 
-@pytest.mark.slow
 async def test_a_server_that_was_away_for_long_gets_a_snapshot_and_then_the_log(deaf, loops):
     leader, late, other = loops
     deaf.add(late)
@@ -128,7 +129,6 @@ HARM = {
 }
 
 
-@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("helper", ["both", "the leader", "the third member"])
 @pytest.mark.parametrize("harm", HARM)
@@ -164,7 +164,6 @@ async def test_a_request_for_a_deleted_snapshot_gets_an_empty_chunk(loops):
     assert sent == [SnapshotChunk(99, 0, 0, b"")]
 
 
-@pytest.mark.slow
 @simulated
 async def test_the_log_stays_short_under_load_by_itself():
     async with staged_cluster(3, Journal, snapshot_log_bytes=64 * KIB) as stages:
@@ -241,7 +240,6 @@ async def test_a_fetched_snapshot_that_is_not_installed_is_offered_to_peers(part
     assert not late.replica.snapshot_policy.is_due
 
 
-@pytest.mark.slow
 async def test_no_snapshot_begins_while_an_install_waits_for_the_previous_one(parted):
     """A snapshot that begins then would read a state that is being replaced, and be wrong."""
     leader, late = parted
@@ -262,7 +260,6 @@ async def test_no_snapshot_begins_while_an_install_waits_for_the_previous_one(pa
     assert begun == [False]
 
 
-@pytest.mark.slow
 async def test_dropping_wrong_snapshots_keeps_one_that_is_fetched_meanwhile(parted):
     leader, late = parted
     slot, size = await take_snapshot(leader)
@@ -292,7 +289,6 @@ async def test_a_fetched_snapshot_that_is_damaged_is_not_installed(parted, caplo
     assert (late.replica.machine.applied_slot, late.failed.done()) == (before, False)
 
 
-@pytest.mark.slow
 async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf, loops, caplog):
     leader, late, other = loops
     deaf.add(late)

@@ -5,6 +5,8 @@ import gc
 import threading
 import time
 
+import pytest
+
 from paxos_rsm.slot_log.replica.driver import snapshot_thread
 from paxos_rsm.slot_log.replica.driver.snapshot_thread import PIECE_BYTES, SLICE_S, SnapshotThread
 
@@ -67,6 +69,7 @@ async def test_no_callback_runs_after_close():
     assert not reported
 
 
+@pytest.mark.slow
 async def test_an_error_after_the_end_is_not_logged():
     loop, logged, has_begun, may_fail = asyncio.get_running_loop(), [], asyncio.Event(), threading.Event()
     loop.set_exception_handler(lambda _, context: logged.append(context))
