@@ -77,6 +77,8 @@ class Policy:
 
     may_block: ClassVar[bool] = False
     """Whether commands and dumps are a user's code, which may block the event loop."""
+    checks_replays: ClassVar[bool] = False
+    """Whether the member records its results, and compares them after a restart."""
     answers_while_restoring: ClassVar[bool] = False
     """Whether notices may call the state machine while a snapshot is being installed."""
 

@@ -21,6 +21,7 @@ class RawPolicy(Policy):
     """
 
     may_block: ClassVar[bool] = True
+    checks_replays: ClassVar[bool] = True
 
     def __init__(self, parts: ReplicaParts) -> None:
         super().__init__(parts.node)

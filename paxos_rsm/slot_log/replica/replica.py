@@ -465,7 +465,7 @@ class Replica:
         """Runs at the first successful linearizable read. Samples the log, and sends the frames that waited for it."""
         self.policy.note_caught_up()
         self.log_samples.keep()  # a fork after a restore begins shortly before the applied slot
-        if self.notices is not None:
+        if self._router.catches_up_first:
             self._router.forget_sent()
             self._wants_turn = True
 

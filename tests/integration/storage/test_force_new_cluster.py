@@ -117,6 +117,15 @@ def test_a_bump_keeps_the_objects_and_also_works_in_a_cluster_of_one(new_cluster
     eventually(lambda: same_state(cluster), "state that both have")
 
 
+def test_the_events_of_a_lone_object_jump_even_in_a_cluster_of_one(new_cluster):
+    cluster = new_cluster(1, machine=Counter)
+    cluster.start()
+    cluster["n1"].terminate()
+    output = said("server", *cluster["n1"].command_line(), FORCE, "--yes")
+    assert "events jump" in output
+    assert "new cluster" in output
+
+
 def test_a_bump_needs_the_key_value_store_and_force_new_cluster(new_cluster):
     flags = "--machine", "paxos_rsm.recipes:Counter", "--data-dir", str(new_cluster(1).directory)
     assert "has no revisions" in said("server", *flags, FORCE, "--bump-revision", "5")

@@ -57,6 +57,8 @@ class FrameRouter:
     ) -> None:
         self._node, self._policy, self._notices = policy.node, policy, notices
         self._local, self._reads, self._peers = local, reads, peers
+        self.catches_up_first = notices is not None or policy.checks_replays
+        """Whether this server sends no frame before its first linearizable read."""
         self.state = LineState.MOVING
         self.sent_by: Route | None = None
         """The route by which the sessions' frames were sent. None: the next turn with a route resends them all."""
@@ -99,8 +101,8 @@ class FrameRouter:
         if not local.outgoing and not self.is_notice_due:
             return
 
-        # 4. The line needs a leader, and perhaps a notice. Otherwise step 3 refills it once they are available.
-        if route is not None and (self._notices is None or self._can_make_notice()):
+        # 4. The line needs a leader, and perhaps a first read. Otherwise step 3 refills it once they are available.
+        if route is not None and (not self.catches_up_first or self._catch_up()):
             self._send_line()
         else:
             self._start_over(route)
@@ -138,17 +140,17 @@ class FrameRouter:
         point gets none, because a notice can raise the version of an idle machine, and so prevent a rollback.
         """
         node, notices = self._node, self._notices
-        if notices is not None and node.leadership and self._can_make_notice():
+        if notices is not None and node.leadership and self._catch_up():
             is_huge = bool(forwarded) and len(forwarded[0]) > node.settings.waiting_bytes_max // 2
             is_digest_point = all(each == DIGEST_POINT for each in forwarded)
             if not is_huge and not is_digest_point and notices.must_precede(forwarded):
                 node.propose([member_frame(notices.make())])
 
-    def _can_make_notice(self) -> bool:
-        """Whether this server has caught up enough to make a notice. If not, starts a read to catch up.
+    def _catch_up(self) -> bool:
+        """Returns whether this server has caught up. If not, starts a read. ``Replica`` then calls :meth:`forget_sent`.
 
         The first notice in a cluster fixes the form of a class, and stops servers that have another form. So a server
-        that starts or joins first reads what the others have decided. ``Replica`` then calls :meth:`forget_sent`.
+        that starts or joins first reads what the others have decided. Its records of results bind only after that read.
         """
         reads = self._reads
         if not (reads.has_caught_up or reads.requested or reads.queued):

@@ -111,6 +111,7 @@ class Server:
         node = Node(number, protocol, random.Random(number))
         machine = SessionMachine(self.journal, decode_frame, digest_slots=settings.digest_slots)
         files = MemoryFiles()
+        files.mkdir("/data")
         store = SnapshotStore.open(files, "/data/snapshots")
         self.replica = Replica(
             node,

@@ -5,11 +5,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxos_rsm import SimpleMachine
 from paxos_rsm.errors import MachineFailed, PaxosRsmError
+from paxos_rsm.server.admin.health import HealthService
 from paxos_rsm.server.bootstrap.code_file import read_record, write_record
 from paxos_rsm.server.bootstrap.forcing import Survivor
 from tests.stage import simulated, staged_cluster, until
@@ -122,6 +124,17 @@ async def test_a_clean_stop_leaves_nothing_to_replay():
     async with counting(1) as members:
         await members.deploy(0, partial(Counter, 10))
         assert await members[0].server.submit(b"") == b"13"
+
+
+async def test_a_result_binds_even_if_no_read_has_preceded_its_command(monkeypatch):
+    async with counting(1) as members:
+        monkeypatch.setattr(HealthService, "catch_up", AsyncMock())
+        await members.deploy(0, Counter)
+        assert await members[0].server.submit(b"") == b"4"
+        await crash(members, 10)
+        assert await totals(members) == [None]
+        with pytest.raises(MachineFailed, match="other results"):
+            await members[0].server.wait()
 
 
 async def test_a_directory_of_a_release_without_the_file_accepts_nothing():
