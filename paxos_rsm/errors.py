@@ -88,7 +88,7 @@ class Compacted(OutOfRange):
 
 
 class EventsLost(ClientError):
-    """A watch has fallen behind: the servers no longer keep the next events of a replicated object."""
+    """The servers no longer have the next events of an object: the watch fell behind, or a restore has lost them."""
 
     def __init__(self, message: str, position: int = 0) -> None:
         super().__init__(message)

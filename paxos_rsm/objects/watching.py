@@ -11,7 +11,7 @@ from typing import Annotated, Any, Generic, Self, TypeVar
 
 from msgspec import Meta
 
-from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
+from paxos_rsm.errors import DeadlineExceeded, EventsLost
 from paxos_rsm.objects.call_encoding import CurrentMethod
 from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.methods import Marked
@@ -81,7 +81,7 @@ class AsyncEventWatch(Generic[E]):
     async def start(self) -> None:
         """Fixes the starting position. Called by ``async with``.
 
-        :raises InvalidArgument: ``after`` lies beyond the object's last event.
+        :raises EventsLost: ``after`` lies beyond the object's last event, as after a restore.
         """
         if self._is_started:
             return
@@ -89,9 +89,10 @@ class AsyncEventWatch(Generic[E]):
         if self._after is None:
             self._after = last
         elif self._after > last:
-            raise InvalidArgument(
-                f"{self._title} has no event {self._after}, the last one is {last}. Is the position of another "
-                "cluster, was this one restored from a backup, or was the object deleted?"
+            raise EventsLost(
+                f"{self._title} has no event {self._after}, the last one is {last}. A restore or a deletion has undone "
+                f"the later ones, or the position is of another cluster. Go on with after={last}",
+                last,
             )
         self._is_started = True
 

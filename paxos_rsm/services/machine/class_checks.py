@@ -118,7 +118,11 @@ def _check_not_async(cls: type, methods: Collection[UserMethod]) -> None:
 def _check_no_lost_await(cls: type, machine_class: type, schema: ServiceSchema) -> None:
     if found := lost_await(cls, machine_class, schema):
         method, coroutine = found
-        raise TypeError(f"{method} uses {coroutine}, which therefore must not be `async def`. {NOT_ASYNC}")
+        raise TypeError(
+            f"{method} uses {coroutine}, which is `async def` and would never run. If it does I/O, call it with "
+            "`asyncio.run` in a method with @task or @not_replicated. Otherwise make it a plain function "
+            "(docs/services/port.md)"
+        )
 
 
 def _is_async(code: object) -> bool:

@@ -5,7 +5,7 @@ Tasks and methods with ``@not_replicated`` may use ``asyncio.run``, and so may t
 
 import dis
 from collections.abc import Collection, Iterable, Mapping
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, isfunction
 from itertools import pairwise
 from types import CodeType
 
@@ -51,18 +51,32 @@ def _reached(uses: Mapping[str, set[str]], first: Iterable[str], avoided: Collec
 
 
 def _global_coroutines(attribute: object) -> set[str]:
-    """Returns the coroutine functions that it names, and that its module has defined or imported."""
-    return set().union(
-        *(_coroutines_in(plain_code(each), each.__globals__) for each in functions_in(attribute))
-    )
+    """Returns the global coroutine functions that it names, itself or through other functions of its module."""
+    found, waiting = set(), list(functions_in(attribute))
+    seen = set(waiting)
+    while waiting:
+        function = waiting.pop()
+        module = function.__globals__
+        for name in _global_functions_in(plain_code(function), module):
+            used = module[name]
+            if iscoroutinefunction(used):
+                found.add(name)
+            elif used.__module__ == function.__module__ and used not in seen:
+                seen.add(used)
+                waiting += functions_in(used)
+    return found
 
 
-def _coroutines_in(code: CodeType, module: Mapping[str, object]) -> set[str]:
-    found = {name for name in code.co_names if iscoroutinefunction(module.get(name))}
+def _global_functions_in(code: CodeType, module: Mapping[str, object]) -> set[str]:
+    found = {
+        name
+        for name in code.co_names
+        if isfunction(module.get(name)) or iscoroutinefunction(module.get(name))
+    }
     if found:  # an attribute may have the same name
         found &= {each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL"}
     return found.union(
-        *(_coroutines_in(each, module) for each in code.co_consts if isinstance(each, CodeType))
+        *(_global_functions_in(each, module) for each in code.co_consts if isinstance(each, CodeType))
     )
 
 

@@ -130,6 +130,8 @@ def test_a_saved_position_of_a_lost_event_skips_no_new_one(new_cluster, tmp_path
     position = send("lost")
     for _ in range(2):  # the second restore loses the events of the first
         replace(cluster, backup)
+        with pytest.raises(EventsLost, match="restore"):  # even before any new event
+            read(position, 1)
         last = send("x", "y", "z")
         cluster["n1"].terminate(TIMEOUT_S)
         cluster.start()

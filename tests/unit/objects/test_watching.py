@@ -72,8 +72,9 @@ async def test_a_watcher_that_fell_behind_learns_where_to_go_on():
     with pytest.raises(EventsLost, match="no longer keep the events 2 to 3") as lost:
         await auction.watch(Auction.bids, after=1).next()
     assert (await auction.watch(Auction.bids, after=lost.value.position).next()).amount == 4
-    with pytest.raises(InvalidArgument, match=r"Auction.bids has no event 7, the last one is 6"):
+    with pytest.raises(EventsLost, match="no event 7") as lost:
         await auction.watch(Auction.bids, after=7).next()
+    assert lost.value.position == 6
 
 
 async def test_a_watch_passes_its_timeout_on_to_the_server():

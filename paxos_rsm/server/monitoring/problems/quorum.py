@@ -14,6 +14,7 @@ from paxos_rsm.server.monitoring.problems.reports import (
     write_quorum,
 )
 from paxos_rsm.server.monitoring.problems.wording import listed
+from paxos_rsm.server.monitoring.reported_pause import upgrade_obstacle
 from paxos_rsm.v1 import admin_pb2 as pb
 
 START_ALL = (
@@ -83,7 +84,8 @@ def _remedy_for_known_cause(servers: Sequence[pb.ServerOverview]) -> str:
         return KEEP_RUNNING
     if any(map(_lacks_a_connection, servers)):
         return REPAIR_LINKS
-    return ""
+    obstacle = upgrade_obstacle([server.status for server in servers])
+    return "" if obstacle is None else obstacle.remedy
 
 
 def _too_few_voters(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:

@@ -224,12 +224,14 @@ class ReplayCheck:
         )
         if conflict.sources:
             return Obstacle(
-                text, f"It copies the state of another member. Find out what has changed {RUNBOOK}"
+                text,
+                f"It copies the state of another member. Undo the change here too, and restart it {RUNBOOK}",
             )
         return Obstacle(
             text,
-            "Restore what that code reads, such as environment variables, files and libraries, and restart this "
-            f"member. To accept the new results instead, delete {self._file.path}, and restart it {RUNBOOK}",
+            "Restore what that code reads, such as environment variables, files and libraries, on every member where "
+            "it has changed, and restart those before callers write again. To accept the new results instead, delete "
+            f"{self._file.path}, and restart this member {RUNBOOK}",
         )
 
     @property

@@ -40,6 +40,10 @@ def bare(function):
 async def book_seat(): ...
 
 
+def book_seats(count):
+    return count and (book_seats(count - 1), book_seat())
+
+
 class Timed:
     def __init__(self, function):
         update_wrapper(self, function)
@@ -64,6 +68,7 @@ class Timed:
         ("async def book(self): ...; def DoOther(self, *_): self.book()", "DoOther uses book"),
         ("@traced; async def book(self): ...; def each(self): [self.book() for _ in 'a']", "each uses book"),
         ("def DoOther(self, *_): book_seat()", "DoOther uses book_seat"),
+        ("def DoOther(self, *_): book_seats(2)", "DoOther uses book_seat"),
         ("@traced; def each(self): [book_seat() for _ in 'a']", "each uses book_seat"),
         ("async def book(self): ...; @classmethod; def each(cls): cls.book(1)", "each uses book"),
         (
@@ -117,7 +122,7 @@ def test_a_field_may_have_the_name_of_a_coroutine():
 def test_tasks_and_their_helpers_may_run_a_coroutine():
     cls = service(
         "async def load_page(self): ...; def fetch(self): __import__('asyncio').run(self.load_page());"
-        "@task(timeout=1); def pay(self, call): self.fetch(), self.load_page, book_seat;"
+        "@task(timeout=1); def pay(self, call): self.fetch(), self.load_page, book_seat, book_seats;"
         "def DoOther(self, *_): self.pay.schedule(); async def take(self): ..."
     )
     assert cls().seen == []

@@ -107,7 +107,8 @@ async def test_all_members_wait_until_one_has_the_earlier_setting():
         with pytest.raises(PaxosRsmError):
             await members[0].server.submit(b"", timeout_s=2)
         problems = (await members.overview()).problems
-        assert any("apply" in each.text and RESULTS in each.remedy for each in problems)
+        assert any("apply" in each.text for each in problems)
+        assert RESULTS in problems[0].remedy
         await members.deploy(1, Counter)
         assert await totals(members) == [3] * 3
 
