@@ -152,7 +152,10 @@ class Policy:
 
     @property
     def may_take_snapshot(self) -> bool:
-        """False while the check of a replay may still find that the present state is wrong."""
+        """False while the check of a replay may still find that the present state is wrong.
+
+        A lost snapshot is replaced even then, because the state in memory is the only one left.
+        """
         return True
 
     def may_copy_from(self, peer: NodeId) -> bool:

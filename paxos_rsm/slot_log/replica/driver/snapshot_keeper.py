@@ -172,7 +172,7 @@ class SnapshotKeeper:
         elif (
             self.installing
             or self._replica.machine.applied_slot <= self._replica.transfer.newest
-            or not self._replica.policy.may_take_snapshot
+            or not (self._replica.policy.may_take_snapshot or self._can_save())
         ):
             done(None)
         else:

@@ -28,6 +28,15 @@ REPLAYS = (
         tests=(f"{RAW}::test_all_members_wait_until_one_has_the_earlier_setting",),
     ),
     Mutant(
+        name="replay-leaves-a-lost-snapshot",
+        at="slot_log.replica.driver.snapshot_keeper:SnapshotKeeper.take",
+        old=" or self._can_save()",
+        new="",
+        rule=RULE,
+        why="a member whose snapshot is deleted during its replay has its state only in memory",
+        tests=(f"{RAW}::test_a_lost_snapshot_is_replaced_even_during_the_replay",),
+    ),
+    Mutant(
         name="torn-result-counts",
         at="slot_log.datadir.results_file:ResultsFile.read_all",
         old="and seal == self._seal(slot, checksum, weight, entry_crc)",

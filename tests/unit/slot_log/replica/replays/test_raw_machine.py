@@ -14,12 +14,13 @@ from paxos_rsm.errors import MachineFailed, PaxosRsmError
 from paxos_rsm.server.admin.health import HealthService
 from paxos_rsm.server.bootstrap.code_file import read_record, write_record
 from paxos_rsm.server.bootstrap.forcing import Survivor
+from paxos_rsm.slot_log.replica.replays.replay_check import ReplayCheck
 from tests.stage import simulated, staged_cluster, until
 from tests.support.rollouts import Members
 
 pytestmark = [simulated, pytest.mark.slow]
 
-RESULTS = "/data/results"
+RESULTS, SNAPSHOTS = "/data/results", "/data/snapshots"
 FEES = [0]
 
 
@@ -136,6 +137,16 @@ async def test_a_result_binds_even_if_no_read_has_preceded_its_command(monkeypat
         assert await totals(members) == [None]
         with pytest.raises(MachineFailed, match="other results"):
             await members[0].server.wait()
+
+
+async def test_a_lost_snapshot_is_replaced_even_during_the_replay(monkeypatch):
+    async with counting(1) as members:
+        monkeypatch.setattr(ReplayCheck, "is_unfinished", True)
+        files = members[0].host.files
+        assert files.paths(SNAPSHOTS)
+        files.delete(SNAPSHOTS)
+        await asyncio.sleep(5)
+        assert files.paths(SNAPSHOTS)
 
 
 async def test_a_directory_of_a_release_without_the_file_accepts_nothing():
