@@ -154,7 +154,7 @@ class Policy:
     def may_take_snapshot(self) -> bool:
         """False while the check of a replay may still find that the present state is wrong.
 
-        A lost snapshot is replaced even then, because the state in memory is the only one left.
+        The keeper still replaces a lost snapshot, and takes one for a peer, without which there may be no leader.
         """
         return True
 

@@ -172,13 +172,17 @@ class SnapshotKeeper:
         elif (
             self.installing
             or self._replica.machine.applied_slot <= self._replica.transfer.newest
-            or not (self._replica.policy.may_take_snapshot or self._can_save())
+            or not (self._replica.policy.may_take_snapshot or self._is_needed())
         ):
             done(None)
         else:
             self.taking = True
             self._until_taken.append(done)
             self._run(self._take())
+
+    def _is_needed(self) -> bool:
+        """Whether a snapshot must not be postponed: it replaces a lost one, or a peer has no other way to its state."""
+        return self._can_save() or self._replica.snapshot_policy.is_awaited
 
     async def _take(self) -> None:
         """Takes a snapshot, and reports the outcome to all who wait for it."""

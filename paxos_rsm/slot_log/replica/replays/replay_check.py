@@ -78,7 +78,7 @@ class ReplayCheck:
     - A binding record is in the file before any caller sees the results or the state of its slot.
     - A binding record is replaced only after the other members have been heard, or with the state.
     - During a conflict, the node waits for its state. So it neither applies, leads nor takes a snapshot.
-    - No snapshot replaces the earlier ones until the replay has passed every binding record, unless they are lost.
+    - Until the replay has passed every binding record, a snapshot is taken only for a peer or to replace a lost one.
     """
 
     def __init__(self, parts: ReplicaParts, file: ResultsFile) -> None:

@@ -83,7 +83,7 @@ class SnapshotPolicy:
         transfer, applied_slot = self._transfer, self._machine.applied_slot
         if self._node.waits_for_state or transfer.fetching or applied_slot <= transfer.newest:
             return False
-        if transfer.newest < self._snapshot_wanted or transfer.newest < transfer.wanted_from <= applied_slot:
+        if transfer.newest < self._snapshot_wanted or self.is_awaited:
             return True
         if transfer.newest < self.upgrade_slot and self._now() >= self._upgrade_due_at:
             return True
@@ -95,6 +95,11 @@ class SnapshotPolicy:
         # The same jitter delays a snapshot by work, by up to a third.
         staggered_s = max(WORK_S, WORK_FACTOR * self._duration_s) * self._threshold_bytes / staggered_bytes
         return self.bytes_since_snapshot >= staggered_bytes or self.work_s >= staggered_s
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a peer has asked for a newer snapshot than this member has, and the present state would do."""
+        return self._transfer.newest < self._transfer.wanted_from <= self._machine.applied_slot
 
     @property
     def _logged_version(self) -> tuple[int, int]:

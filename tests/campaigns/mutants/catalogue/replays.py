@@ -29,12 +29,21 @@ REPLAYS = (
     ),
     Mutant(
         name="replay-leaves-a-lost-snapshot",
-        at="slot_log.replica.driver.snapshot_keeper:SnapshotKeeper.take",
-        old=" or self._can_save()",
+        at="slot_log.replica.driver.snapshot_keeper:SnapshotKeeper._is_needed",
+        old="self._can_save() or ",
         new="",
         rule=RULE,
         why="a member whose snapshot is deleted during its replay has its state only in memory",
         tests=(f"{RAW}::test_a_lost_snapshot_is_replaced_even_during_the_replay",),
+    ),
+    Mutant(
+        name="replay-starves-a-peer",
+        at="slot_log.replica.driver.snapshot_keeper:SnapshotKeeper._is_needed",
+        old=" or self._replica.snapshot_policy.is_awaited",
+        new="",
+        rule=RULE,
+        why="members without a state wait for the snapshot of one whose replay waits for a leader",
+        tests=(f"{RAW}::test_a_peer_gets_a_snapshot_even_during_the_replay",),
     ),
     Mutant(
         name="torn-result-counts",

@@ -11,6 +11,7 @@ import pytest
 
 from paxos_rsm import SimpleMachine
 from paxos_rsm.errors import MachineFailed, PaxosRsmError
+from paxos_rsm.paxos.messages import FetchSnapshot
 from paxos_rsm.server.admin.health import HealthService
 from paxos_rsm.server.bootstrap.code_file import read_record, write_record
 from paxos_rsm.server.bootstrap.forcing import Survivor
@@ -147,6 +148,17 @@ async def test_a_lost_snapshot_is_replaced_even_during_the_replay(monkeypatch):
         files.delete(SNAPSHOTS)
         await asyncio.sleep(5)
         assert files.paths(SNAPSHOTS)
+
+
+async def test_a_peer_gets_a_snapshot_even_during_the_replay(monkeypatch):
+    async with counting(3) as members:
+        monkeypatch.setattr(ReplayCheck, "is_unfinished", True)
+        replica = members[0].loop.replica
+        slot = replica.machine.applied_slot
+        assert replica.transfer.newest < slot
+        replica.receive(members[1].node.me, [FetchSnapshot(slot, 0)])
+        await asyncio.sleep(5)
+        assert replica.transfer.newest >= slot
 
 
 async def test_a_directory_of_a_release_without_the_file_accepts_nothing():
