@@ -336,5 +336,7 @@ class ReplayCheck:
         if self._peers.level_of(peer) < RECORDS_LEVEL:
             return  # its release would close the stream
         applied_slot = 0 if self._node.waits_for_state else self._node.released_through
+        if self.is_unfinished:  # a peer would otherwise ask for a snapshot of this state, which may be wrong
+            applied_slot = min(applied_slot, self._transfer.newest)
         records = packed(self._file.read_all(slots), slots)
         self._peers.send([Envelope(peer, ResultRecords(slots.start, records, applied_slot, wants_reply))])

@@ -46,6 +46,15 @@ REPLAYS = (
         tests=(f"{RAW}::test_a_peer_gets_a_snapshot_even_during_the_replay",),
     ),
     Mutant(
+        name="unfinished-replay-is-a-source",
+        at=f"{CHECK}._send",
+        old="if self.is_unfinished:",
+        new="if False:",
+        rule=RULE,
+        why="a blocked member makes a peer replace its only right snapshot",
+        tests=(f"{RAW}::test_a_member_whose_replay_is_unfinished_is_no_source",),
+    ),
+    Mutant(
         name="torn-result-counts",
         at="slot_log.datadir.results_file:ResultsFile.read_all",
         old="and seal == self._seal(slot, checksum, weight, entry_crc)",

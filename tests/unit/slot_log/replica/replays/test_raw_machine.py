@@ -161,6 +161,15 @@ async def test_a_peer_gets_a_snapshot_even_during_the_replay(monkeypatch):
         assert replica.transfer.newest >= slot
 
 
+async def test_a_member_whose_replay_is_unfinished_is_no_source(monkeypatch):
+    async with counting(3) as members:
+        with monkeypatch.context() as patch:
+            patch.setattr(ReplayCheck, "is_unfinished", True)
+            await crash(members, 10)
+            assert await totals(members) == [None, 3, 3]
+        assert await totals(members) == [3, 3, 3]
+
+
 async def test_a_directory_of_a_release_without_the_file_accepts_nothing():
     async with counting(3) as members:
         for index in range(3):
