@@ -130,9 +130,10 @@ def test_the_commands_of_a_failure_include_the_bad_input(check, answer, needed):
 
 def test_the_trace_file_has_every_event_and_the_message_only_an_excerpt(tmp_path):
     path = tmp_path / "trace.txt"
+    in_cluster = {**QUICK, "seeds": [1]}  # with seed 0, only the check of a single machine fails
 
     with pytest.raises(SimulationFailed) as raised:
-        simulate(broken.SnapshotForgetsEmpty, broken.Names, changes={"servers": 3}, trace=path, **QUICK)
+        simulate(broken.SnapshotForgetsEmpty, broken.Names, changes={"servers": 3}, trace=path, **in_cluster)
 
     trace, message = raised.value.trace, str(raised.value)
     assert path.read_text().splitlines() == trace
