@@ -31,7 +31,7 @@ KINDS = {
     "object": (
         lambda: as_machine(Inventory()),
         MachineKind.OBJECT,
-        "batch checked clock divided effects formed observable timed versioned",
+        "batch checked clock divided effects formed jumping observable timed versioned",
     ),
     "raw": (Tally, MachineKind.RAW, "simple"),
     "raw with deadlines": (WorkQueue, MachineKind.RAW, "clock simple simple_versioned timed versioned"),
