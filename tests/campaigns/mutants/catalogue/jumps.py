@@ -17,7 +17,7 @@ JUMPS = (
     Mutant(
         name="rescue-without-a-jump",
         at="server.bootstrap.forcing:Survivor.force",
-        old="hosting.store.bump_revision(bump)",
+        old="replayed.interfaces.jumping.mark_for_jump()",
         new="pass",
         rule=RULE,
         why="fencing tokens repeat after a rescue",
