@@ -51,7 +51,7 @@ def _reached(uses: Mapping[str, set[str]], first: Iterable[str], avoided: Collec
 
 
 def _global_coroutines(attribute: object) -> set[str]:
-    """Returns the global coroutine functions that it names, itself or through other functions of its module."""
+    """Returns the module-level `async def` functions that a method uses, directly or through its module's helpers."""
     found, waiting = set(), list(functions_in(attribute))
     seen = set(waiting)
     while waiting:

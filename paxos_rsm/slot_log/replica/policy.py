@@ -152,9 +152,9 @@ class Policy:
 
     @property
     def may_take_snapshot(self) -> bool:
-        """False while the check of a replay may still find that the present state is wrong.
+        """False during a replay, because a later slot may still show that the current state is wrong.
 
-        The keeper still replaces a lost snapshot, and takes one for a peer, without which there may be no leader.
+        The keeper overrides this if its snapshot was deleted, or if a peer needs one. An election may need that peer.
         """
         return True
 
