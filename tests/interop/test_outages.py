@@ -237,9 +237,11 @@ def test_a_clock_that_is_three_days_ahead_is_reported(night):
     # The doctor takes the overview of its first endpoint.
     with closing(ServerFaults(night["db1"].path(f"{DATA}/faults"))) as faults:
         night["db1"].type(f"cp {preload_library()} /opt/shim.so; chmod 755 /opt/shim.so")
+        night["db1"].type(f"chown {SERVICE} {DATA}/faults")
         shim = f"LD_PRELOAD=/opt/shim.so PAXOS_RSM_SHIM={DATA}/faults PAXOS_RSM_SHIM_DIRECTORY={DATA}"
         night["db1"].type(f"printf '%s\\n' {shim} >> {SETTINGS}")
         night.begin()
+        assert faults.loaded_pid
         faults.clock_offset_s(3 * 86_400)
         output = night.doctor(r"warning: the clock of db1 is 259\d\d\d s ahead.*\n.*\n\Z")
         assert advised(output, "timedatectl") == "timedatectl set-ntp true"  # it would set the real clock

@@ -424,17 +424,17 @@ def test_a_service_is_deployed_called_upgraded_and_restored(computers, tmp_path)
     assert "so did `load`" in reader.type(
         "paxos-rsm backup --to /var/lib/paxos-rsm-backup --machine bank:Bank"
     )
-    assert deposit("db1", 2382, "callers/ann") == "ann 5"  # the method counted root's cent before it aborted
+    assert deposit("db1", 2382, "callers/ann") == "ann 4"  # root's aborted deposit was undone
     reader.type(runbook("All servers are lost")[0])
     reader.wait_until_well()
-    assert deposit("db2", 2382, "callers/ann") == "ann 5"
+    assert deposit("db2", 2382, "callers/ann") == "ann 4"
 
     versions = "    code_version = oldest_compatible_version = 3\n\n    def Transfer("
     build_bank("2.0", {**NAMES_THE_CALLER, "    def Transfer(": versions})
     reader.wait_for("paxos-rsm status -w json | grep -o '\"applied_slot\": *[0-9]*' | uniq -c", " 3 ")
     reader.type(roll_out.replace("bank-1.1", "bank-2.0"))
     reader.wait_for("promtool query instant http://127.0.0.1:9090 'sum(paxos_rsm_cluster_version)'", "=> 9 @")
-    assert deposit("db3", 2382, "callers/ann") == "ann 6"
+    assert deposit("db3", 2382, "callers/ann") == "ann 5"
 
 
 @pytest.mark.timeout(1800)
