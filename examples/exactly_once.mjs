@@ -45,7 +45,9 @@ async function execute(command) {
     try {
       for await (const { opened, results, failure } of stream) {
         if (failure) throw failure;
-        if (results) return KvResult.deserialize(results.results[0]);
+        // A stream can repeat the result of an earlier command, so pick ours by its number.
+        const result = results?.results[firstSeq - Number(results.firstSeq)];
+        if (result) return KvResult.deserialize(result);
         if (opened) {
           const { session, clusterId, incarnation } = opened;
           open = { session, clusterId, incarnation }; // resumes this session

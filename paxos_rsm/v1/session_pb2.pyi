@@ -217,6 +217,8 @@ Global___Submit: _TypeAlias = Submit  # noqa: Y015
 
 @_typing.final
 class Results(_message.Message):
+    """Results can be repeated, also on a later stream of the session. Match them to commands by their numbers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FIRST_SEQ_FIELD_NUMBER: _builtins.int

@@ -1,4 +1,4 @@
-"""Runs examples/exactly_once.mjs as its comment says. The leader dies after a put whose result is lost."""
+"""Runs examples/exactly_once.mjs as its comment says, while results are lost or repeated."""
 
 import asyncio
 import os
@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 
 from paxos_rsm.testing.local.cluster import LocalCluster
+from tests.integration.late_copies import relay_with_late_copies
 from tests.integration.waiting import eventually
 from tests.interop.processes import run
 from tests.interop.programs import ROOT, Unavailable, command
@@ -104,3 +105,12 @@ async def test_a_put_is_retried_after_the_leader_is_killed_and_runs_once(project
     assert (first.version, second.version) == (1, 1)
     printed = [each for each in ended.output.splitlines() if not each.startswith("retrying:")]
     assert printed == ["hello", f"order/1 {first.create_revision}", f"order/2 {second.create_revision}"]
+
+
+def test_a_put_does_not_get_the_repeated_result_of_an_earlier_one(project, cluster):
+    cluster.wait_for_leader()
+    with relay_with_late_copies(cluster.endpoints[0]) as relay:
+        printed = subprocess.check_output(
+            ["node", "examples/exactly_once.mjs", relay], cwd=project, text=True
+        )
+    assert printed.splitlines() == ["hello", "order/1 3", "order/2 4"]

@@ -10,6 +10,7 @@ import pytest
 
 from paxos_rsm.testing import LocalCluster, PortHolder
 from paxos_rsm.v1 import kv_pb2
+from tests.integration.late_copies import relay_with_late_copies
 from tests.integration.manual.reader import Reader
 from tests.manual import ROOT, blocks
 
@@ -18,6 +19,7 @@ pytestmark = pytest.mark.manual
 PAGE = "docs/keys/grpc.md"
 PROGRAMS = "## Put and get"
 GRPCIO_MODULES = "grpc", "google.protobuf", "typing_extensions"
+PAY = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=b"order", value=b"paid"))
 
 
 @pytest.fixture
@@ -70,17 +72,27 @@ def test_without_the_package(reader):
     reader.read(PAGE, begin=PROGRAMS)
 
 
-def test_a_command_that_is_repeated_after_a_failover_writes_once(tmp_path):
+@pytest.fixture
+def new_session(tmp_path):
     (program,) = (block for block in blocks(PAGE) if block.file == "once.py")
     (tmp_path / program.file).write_text(program.text)
-    new_session = runpy.run_path(str(tmp_path / program.file))["Session"]
-    pay = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=b"order", value=b"paid"))
+    return runpy.run_path(str(tmp_path / program.file))["Session"]
+
+
+def test_a_command_that_is_repeated_after_a_failover_writes_once(new_session):
     with LocalCluster(3) as cluster, cluster.client(timeout_s=60) as kv:
         leader = cluster[cluster.wait_for_leader()]
         session = new_session([leader.endpoint, *cluster.endpoints])
-        first = session.execute(1, pay)
+        first = session.execute(1, PAY)
         leader.kill()
-        assert session.execute(1, pay).put.header.revision == first.put.header.revision
+        assert session.execute(1, PAY).put.header.revision == first.put.header.revision
         assert kv.get("order").version == 1
-        session.execute(2, pay)
+        session.execute(2, PAY)
         assert kv.get("order").version == 2
+
+
+def test_a_command_does_not_get_the_repeated_result_of_an_earlier_one(new_session):
+    with LocalCluster(1) as cluster, relay_with_late_copies(cluster.endpoints[0]) as relay:
+        session = new_session([relay])
+        revisions = [session.execute(number, PAY).put.header.revision for number in (1, 2, 3)]
+    assert revisions == [2, 3, 4]
