@@ -70,9 +70,9 @@ async def test_hashing_yields_to_other_tasks_and_ignores_their_writes(monkeypatc
     async def write():
         nonlocal turns
         while True:
+            await asyncio.sleep(0)  # first, or an eager task would write before the hashing begins
             machine.execute(Put(b"00000", b"%d" % turns))
             turns += 1
-            await asyncio.sleep(0)
 
     writer = asyncio.create_task(write())
     assert await hash_at(machine, 0) == expected
